@@ -19,8 +19,8 @@ use crate::group::reads::Reader;
 use crate::group::waits::Wait;
 use crate::machine::shard_of;
 use crate::pending::Reply;
-use crate::shards::calls::ShardCalls;
-use crate::shards::edits::{Edit, Suspension};
+use crate::shards::calls::application::ShardCalls;
+use crate::shards::control::edits::{Edit, Suspension};
 use crate::shards::table::Root;
 use crate::system::shards::running::{OpenStates, RunningShards, States};
 use crate::system::start_control::StartControl;
@@ -533,11 +533,11 @@ impl<S: Sharded> Shard<S> {
         if body.data.len() > WRITE_BYTES_MAX {
             return refused(Refusal::TooLarge);
         }
-        self.shards.0.calls.call(self.number, body, is_query, term)
+        self.shards.0.calls.sender().call(self.number, body, is_query, term)
     }
 
     fn ask<T>(&self, input: impl FnOnce(Reply<T>) -> Input<S>) -> Pending<T> {
-        self.shards.0.calls.ask(self.number, input)
+        self.shards.0.calls.sender().ask(self.number, input)
     }
 }
 

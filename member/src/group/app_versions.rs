@@ -105,7 +105,7 @@ pub(super) fn takes_holds(state: &RaftState) -> bool {
 mod tests {
     use super::*;
     use crate::limits::ELECTION_TICKS;
-    use crate::wire::health::Health;
+    use crate::wire::health::NodeHealth;
 
     #[test]
     fn the_leader_switches_to_the_lowest_version_of_members_that_all_respond() {
@@ -114,9 +114,9 @@ mod tests {
             state.app_version = 3;
             let mut versions = AppVersions::default();
             (0..ELECTION_TICKS).find_map(|tick| {
-                state.hear(2, Health { app_version: 2, ..Health::good() });
+                state.hear(2, NodeHealth { app_version: 2, ..NodeHealth::good() });
                 if tick < ticks {
-                    state.hear(3, Health { app_version: 4, ..Health::good() });
+                    state.hear(3, NodeHealth { app_version: 4, ..NodeHealth::good() });
                 }
                 state.pass(1);
                 versions.tick(&state)
@@ -129,10 +129,10 @@ mod tests {
     #[test]
     fn no_hold_is_proposed_beside_a_member_of_an_earlier_release() {
         let mut state = RaftState::leader();
-        state.hear(2, Health::good());
-        state.hear(3, Health { protocol: 3, ..Health::good() });
+        state.hear(2, NodeHealth::good());
+        state.hear(3, NodeHealth { protocol: 3, ..NodeHealth::good() });
         assert!(!takes_holds(&state));
-        state.hear(3, Health::good());
+        state.hear(3, NodeHealth::good());
         assert!(takes_holds(&state));
     }
 }

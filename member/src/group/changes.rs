@@ -11,7 +11,7 @@ use super::warnings::Warning;
 use super::wish::Cause;
 use crate::limits::ELECTION_TICKS;
 use crate::rules::Rule;
-use crate::wire::health::Health;
+use crate::wire::health::NodeHealth;
 use crate::wire::hello::Joiner;
 use crate::wire::membership::REPLICA;
 use crate::wire::version::{PROTOCOL_OF_PACKS, check_app_version};
@@ -115,7 +115,7 @@ impl Admissions {
 
 /// At the leader, promotes a learner that has caught up, or removes a member that is marked as leaving. `own`
 /// is the leader's health.
-pub(super) fn next_change(state: &RaftState, own: Health) -> Option<Action> {
+pub(super) fn next_change(state: &RaftState, own: NodeHealth) -> Option<Action> {
     if !state.is_leader() {
         return None;
     }
@@ -213,9 +213,9 @@ mod tests {
     fn an_upgrade_waits_for_all_members_and_for_joiners_of_an_earlier_release() {
         let mut state = RaftState::leader();
         let mut admissions = admissions(false);
-        state.hear(2, Health::good());
+        state.hear(2, NodeHealth::good());
         assert_eq!(admissions.upgrade(&state), None);
-        state.hear(3, Health::good());
+        state.hear(3, NodeHealth::good());
         assert_eq!(admissions.upgrade(&state), Some(Action::Upgrade));
         admissions.admit(&state, &joiner("http://m2:1", 1));
         assert_eq!(admissions.upgrade(&state), None);

@@ -11,11 +11,15 @@ use crate::limits::RECENT_TICKS;
 use crate::rules::Rule;
 use crate::wire::command::{Command, Kind};
 use crate::wire::conf_change_result::ConfChangeResult;
-use crate::wire::health::Health;
+use crate::wire::health::NodeHealth;
 
 /// At the leader, replaces the membership requests among these commands by their results. Returns what the leader must do once it
 /// has appended the commands. `own` is the leader's health.
-pub(super) fn decide_requests(state: &RaftState, own: Health, commands: &mut [Command]) -> Option<Action> {
+pub(super) fn decide_requests(
+    state: &RaftState,
+    own: NodeHealth,
+    commands: &mut [Command],
+) -> Option<Action> {
     let mut action = None;
     for command in commands {
         let is_changing = action.is_some() || state.raft.raft.has_pending_conf();
@@ -59,7 +63,7 @@ pub(super) fn decide_requests(state: &RaftState, own: Health, commands: &mut [Co
     action
 }
 
-fn decide_removal(state: &RaftState, own: Health, id: u64) -> (ConfChangeResult, u64) {
+fn decide_removal(state: &RaftState, own: NodeHealth, id: u64) -> (ConfChangeResult, u64) {
     if state.membership.voters().eq([id]) {
         (ConfChangeResult::LastVoter, id)
     } else if let Some(other) = state.membership.leaving().find(|other| *other != id) {

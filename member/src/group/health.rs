@@ -11,12 +11,12 @@ use super::warnings::Warning;
 use crate::Failure;
 use crate::limits::{ELECTION_TICKS, RECENT_TICKS};
 use crate::rules::Rule;
-use crate::wire::health::{CAN_LOSE_VOTER, Health, Impairment, SHARD_IS_FULL, Standing};
+use crate::wire::health::{CAN_LOSE_VOTER, Impairment, LeaderFitness, NodeHealth, SHARD_IS_FULL};
 
 /// A voter counts toward a majority if its disk has the entries that were committed this many ticks ago.
 const PERSISTED_TICKS: usize = 5;
 
-pub(super) struct HealthTracker {
+pub(super) struct NodeHealthTracker {
     disk: DiskProbes,
     /// True from the warning about a probe until that probe returns.
     has_warned_of_hang: bool,
@@ -36,7 +36,7 @@ pub(super) struct HealthTracker {
     can_lose_voter: bool,
 }
 
-impl HealthTracker {
+impl NodeHealthTracker {
     pub(super) fn new(tick: Duration, has_tls: bool, leader_priority: u8) -> Self {
         Self {
             disk: DiskProbes::new(tick),
@@ -87,9 +87,9 @@ impl HealthTracker {
         }
     }
 
-    pub(super) const fn note_standing(&mut self, standing: Standing, now: Duration) {
-        self.member_impairment = Some((standing.impairment, now));
-        self.leader_priority = standing.leader_priority;
+    pub(super) const fn note_fitness(&mut self, fitness: LeaderFitness, now: Duration) {
+        self.member_impairment = Some((fitness.impairment, now));
+        self.leader_priority = fitness.leader_priority;
     }
 
     fn impairment(&self, state: &RaftState) -> Impairment {
@@ -120,8 +120,8 @@ impl HealthTracker {
     }
 
     /// What this member adds to its responses to heartbeats.
-    pub(super) fn health(&self, state: &RaftState, is_behind: bool, is_stopping: bool) -> Health {
-        Health {
+    pub(super) fn health(&self, state: &RaftState, is_behind: bool, is_stopping: bool) -> NodeHealth {
+        NodeHealth {
             applied: state.progress.index(),
             is_behind,
             clock: state.now.wall,
@@ -145,7 +145,7 @@ impl HealthTracker {
     }
 
     /// Updates `can_lose_voter`. The leader decides, and the followers take the result from its heartbeats.
-    pub(super) fn review(&mut self, state: &RaftState, own: Health) {
+    pub(super) fn review(&mut self, state: &RaftState, own: NodeHealth) {
         let raft = &state.raft.raft;
         let voters = state.membership.voters().count();
         let can_lose_voter = if state.is_leader() {
@@ -185,13 +185,13 @@ pub(super) fn is_shard_full(state: &RaftState) -> bool {
 }
 
 /// At the leader, true if the other voters can commit entries without this member.
-pub(super) fn has_quorum_without(state: &RaftState, own: Health, id: u64) -> bool {
+pub(super) fn has_quorum_without(state: &RaftState, own: NodeHealth, id: u64) -> bool {
     let others = || state.membership.voters().filter(|other| *other != id);
     others().filter(|other| persists(state, own, *other)).count() > others().count() / 2
 }
 
 /// True if a member runs, is going to stay, and persists new entries.
-fn persists(state: &RaftState, own: Health, id: u64) -> bool {
+fn persists(state: &RaftState, own: NodeHealth, id: u64) -> bool {
     let is_own = id == state.id();
     let health = if is_own { own } else { state.peers.health(id) };
     let persisted = if is_own { state.raft.raft.raft_log.persisted } else { state.matched(id) };
@@ -199,7 +199,7 @@ fn persists(state: &RaftState, own: Health, id: u64) -> bool {
 }
 
 /// True if a member persists new entries, its state machine keeps up, and it could take part in an election.
-fn is_healthy(state: &RaftState, own: Health, id: u64) -> bool {
+fn is_healthy(state: &RaftState, own: NodeHealth, id: u64) -> bool {
     let index = state.indexes_ago(ELECTION_TICKS).committed;
     let is_own = id == state.id();
     let is_isolated = if is_own { own.is_isolated } else { state.peers.health(id).is_isolated };
@@ -225,16 +225,16 @@ mod tests {
     #[test]
     fn a_voter_can_be_lost_while_all_three_are_healthy_and_the_leader_was_not_paused() {
         let mut state = RaftState::leader();
-        let good = Health::good();
-        let mut health_tracker = HealthTracker::new(state.tick, false, 0);
+        let good = NodeHealth::good();
+        let mut health_tracker = NodeHealthTracker::new(state.tick, false, 0);
         assert!(
             health_tracker.health(&state, false, false).is_isolated,
             "it has not checked its connections yet"
         );
         for (third, can_lose_voter, has_quorum) in [
-            (Health { is_behind: true, ..good }, false, true),
-            (Health { is_isolated: true, ..good }, false, true),
-            (Health { is_stopping: true, ..good }, false, false),
+            (NodeHealth { is_behind: true, ..good }, false, true),
+            (NodeHealth { is_isolated: true, ..good }, false, true),
+            (NodeHealth { is_stopping: true, ..good }, false, false),
             (good, true, true),
         ] {
             state.hear(2, good);

@@ -73,15 +73,15 @@ pub(super) fn is_more_impaired(state: &RaftState, id: u64, other: u64) -> bool {
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
-    use crate::wire::health::Health;
+    use crate::wire::health::NodeHealth;
 
     pub(in crate::group) const fn impairment(unreachable: u8, delay_ms: u64) -> Option<Impairment> {
         Some(Impairment { unreachable, is_different: false, delay: Duration::from_millis(delay_ms) })
     }
 
     fn hear(state: &mut RaftState, second: Option<Impairment>, third: Option<Impairment>) {
-        state.hear(2, Health { impairment: second, ..Health::good() });
-        state.hear(3, Health { impairment: third, ..Health::good() });
+        state.hear(2, NodeHealth { impairment: second, ..NodeHealth::good() });
+        state.hear(3, NodeHealth { impairment: third, ..NodeHealth::good() });
     }
 
     #[test]

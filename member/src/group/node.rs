@@ -32,7 +32,7 @@ use super::changes::{self, Admissions};
 use super::clock::Clock;
 use super::conf_change_requests::ConfChangeRequests;
 use super::election_order;
-use super::health::{self, HealthTracker};
+use super::health::{self, NodeHealthTracker};
 use super::leadership::Leadership;
 use super::placement::Placement;
 use super::ports::{Driver, Input, Ports};
@@ -89,7 +89,7 @@ pub(crate) struct Node<S: StateMachine> {
     takes_holds: bool,
     arrivals: Arrivals,
     placement: Placement,
-    health_tracker: HealthTracker,
+    health_tracker: NodeHealthTracker,
     leadership: Leadership,
     state_watch: StateWatch,
     readiness: ReadinessTracker,
@@ -139,7 +139,11 @@ impl<S: StateMachine> Node<S> {
             takes_holds: false,
             arrivals: Arrivals::default(),
             placement: Placement::new(hard_state.term),
-            health_tracker: HealthTracker::new(config.tick(), config.tls.is_some(), config.leader_priority),
+            health_tracker: NodeHealthTracker::new(
+                config.tick(),
+                config.tls.is_some(),
+                config.leader_priority,
+            ),
             leadership: Leadership::default(),
             state_watch: StateWatch::default(),
             readiness: ReadinessTracker::default(),
@@ -279,7 +283,9 @@ impl<S: StateMachine> Node<S> {
                 self.placement.set_target(target);
                 self.review_marks()?;
             }
-            Input::Standing(standing) => self.health_tracker.note_standing(standing, self.state.now.elapsed),
+            Input::LeaderFitness(fitness) => {
+                self.health_tracker.note_fitness(fitness, self.state.now.elapsed)
+            }
             Input::FlushIsNear => self.snapshots.note_flush_is_near(&self.state),
             Input::Reached => self.arrivals.note_reached(),
             Input::Removed => {

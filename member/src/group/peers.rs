@@ -9,7 +9,7 @@ use super::time::{Now, Reading};
 use crate::limits::{ELECTION_TICKS, RECENT_TICKS};
 use crate::rules::Rule;
 use crate::wire::batch::{BatchId, LEADER_IS_BEHIND};
-use crate::wire::health::{CAN_LOSE_VOTER, Health, HeartbeatMarks};
+use crate::wire::health::{CAN_LOSE_VOTER, HeartbeatMarks, NodeHealth};
 use crate::wire::membership::Membership;
 
 /// The backoff after a failed snapshot transfer begins at two ticks, and doubles up to 2 to the power of this number.
@@ -72,7 +72,7 @@ pub(super) enum Reporting {
     Unknown,
     /// The peer responds without its health, as earlier releases do.
     NotReported,
-    Reported(Health),
+    Reported(NodeHealth),
 }
 
 impl Peers {
@@ -114,8 +114,12 @@ impl Peers {
     }
 
     /// The last health that a peer has reported. If it has reported none, no flag is set.
-    pub(super) fn health(&self, id: u64) -> Health {
-        if let Reporting::Reported(health) = self.contact(id).reporting { health } else { Health::default() }
+    pub(super) fn health(&self, id: u64) -> NodeHealth {
+        if let Reporting::Reported(health) = self.contact(id).reporting {
+            health
+        } else {
+            NodeHealth::default()
+        }
     }
 
     /// True if nothing has arrived from a member for an election timeout, counted from when this one began to lead.
@@ -165,7 +169,7 @@ impl Peers {
                 contact.successors = message.log_term();
                 contact.preferred_successors = HeartbeatMarks::preferred_successors_in(message);
             }
-            MessageType::MsgHeartbeatResp => match Health::read(message) {
+            MessageType::MsgHeartbeatResp => match NodeHealth::read(message) {
                 Some(health) if health.is_repeated => return false,
                 health => {
                     contact.reporting = health.map_or(Reporting::NotReported, Reporting::Reported);
@@ -251,16 +255,16 @@ mod tests {
             (peers.has_reported(2), peers.responds(2), peers.is_silent(2))
         };
         assert_eq!(describe(&state), (false, false, false));
-        state.hear(2, Health::good());
+        state.hear(2, NodeHealth::good());
         state.pass(RECENT_TICKS);
         assert_eq!(describe(&state), (true, true, false));
         state.pass(1);
-        state.hear(2, Health { is_repeated: true, ..Health::good() });
+        state.hear(2, NodeHealth { is_repeated: true, ..NodeHealth::good() });
         state.pass(ELECTION_TICKS);
         assert_eq!(describe(&state), (false, true, false));
         state.pass(1);
         assert_eq!(describe(&state), (false, false, true));
-        state.hear(2, Health::good());
+        state.hear(2, NodeHealth::good());
         state.peers.note_refused(2);
         assert_eq!(describe(&state), (false, true, false));
     }
@@ -268,7 +272,7 @@ mod tests {
     #[test]
     fn a_batch_is_accepted_once_and_a_rejected_one_never() {
         let mut state = RaftState::leader();
-        state.hear(2, Health::good());
+        state.hear(2, NodeHealth::good());
         let peers = &mut state.peers;
         let batch = |number| BatchId { term: 2, start: 1, number };
         assert_eq!(peers.screen_batch(2, batch(1), false), None);

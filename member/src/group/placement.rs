@@ -15,7 +15,7 @@ use super::raft_state::{Action, RaftState};
 use super::wish::Cause;
 use crate::limits::{ELECTION_TICKS, MEMBERS_MAX};
 use crate::rules::Rule;
-use crate::wire::health::Health;
+use crate::wire::health::NodeHealth;
 use crate::wire::membership::{Membership, replica_context};
 
 /// How many ticks a voter that the table has retired gets to learn of that, and to finish its calls.
@@ -127,7 +127,7 @@ impl Placement {
     }
 
     /// Returns the next step toward the target. `own` is this replica's health.
-    pub(super) fn tick(&mut self, state: &RaftState, own: Health) -> Option<Action> {
+    pub(super) fn tick(&mut self, state: &RaftState, own: NodeHealth) -> Option<Action> {
         let raft = &state.raft.raft;
         if self.first_term != Some(raft.term) || raft.leader_id != INVALID_ID {
             self.first_term = None;
@@ -163,7 +163,7 @@ fn should_campaign(state: &RaftState, target: &Target, has_just_started: bool) -
 
 /// At the leader, removes a retired replica, or else adds a new replica as a learner. `changes` promotes
 /// learners, as in any group.
-fn next_change(state: &RaftState, own: Health, target: &Target, awaits_release: bool) -> Option<Action> {
+fn next_change(state: &RaftState, own: NodeHealth, target: &Target, awaits_release: bool) -> Option<Action> {
     let membership = &state.membership;
     if state.raft.raft.has_pending_conf() {
         return None;

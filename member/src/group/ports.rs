@@ -27,7 +27,7 @@ use crate::wal::manifest::Manifest;
 use crate::wal::record::Record;
 use crate::wal::segments::{Done, Job, Usage};
 use crate::wire::command::Command;
-use crate::wire::health::Standing;
+use crate::wire::health::LeaderFitness;
 use crate::wire::hello::Joiner;
 use crate::{Failure, Refusal, StateMachine};
 
@@ -164,7 +164,7 @@ pub(crate) enum Input<S: StateMachine> {
     /// Where the replicas of this shard belong.
     Place(Target),
     /// What the supervisor of a member with shards has found out. It arrives about once a tick.
-    Standing(Standing),
+    LeaderFitness(LeaderFitness),
     /// This shard's backlog will soon be flushed to its own log.
     FlushIsNear,
 }

@@ -20,7 +20,7 @@ use crate::snapshot::base::MemberBase;
 use crate::vocabulary::Vocabulary;
 use crate::wal::entries::Entries;
 use crate::wal::manifest::Manifest;
-use crate::wire::health::Health;
+use crate::wire::health::NodeHealth;
 use crate::wire::membership::Membership;
 use crate::{Config, Failure};
 
@@ -207,7 +207,7 @@ impl RaftState {
     }
 
     /// True if a member with this health runs, is not about to stop or to be removed, and would survive its next write.
-    pub(super) fn stays(&self, id: u64, health: Health) -> bool {
+    pub(super) fn stays(&self, id: u64, health: NodeHealth) -> bool {
         let is_ending =
             health.is_disk_broken || health.is_stopping && Rule::StoppingVoterIsNotCounted.holds();
         let is_kept = self.membership.members.get(&id).is_some_and(|member| !member.is_leaving);
@@ -250,7 +250,7 @@ mod tests {
         }
 
         /// A member that has all committed entries responds to a heartbeat.
-        pub(in crate::group) fn hear(&mut self, id: u64, health: Health) {
+        pub(in crate::group) fn hear(&mut self, id: u64, health: NodeHealth) {
             let mut response = raft::eraftpb::Message::default();
             response.set_msg_type(raft::eraftpb::MessageType::MsgHeartbeatResponse);
             response.from = id;
@@ -275,7 +275,7 @@ mod tests {
         }
     }
 
-    impl Health {
+    impl NodeHealth {
         /// The health of a member of this release that has applied entry 1.
         pub(in crate::group) fn good() -> Self {
             Self { applied: 1, protocol: PROTOCOL, reads_conf_change_results: true, ..Self::default() }
@@ -285,12 +285,12 @@ mod tests {
     #[test]
     fn a_member_stays_unless_it_is_silent_ending_or_marked() {
         let mut state = RaftState::leader();
-        assert!(!state.stays(2, Health::good()));
-        state.hear(2, Health::good());
-        assert!(state.stays(2, Health::good()));
-        assert!(!state.stays(2, Health { is_stopping: true, ..Health::good() }));
-        assert!(!state.stays(2, Health { is_disk_broken: true, ..Health::good() }));
+        assert!(!state.stays(2, NodeHealth::good()));
+        state.hear(2, NodeHealth::good());
+        assert!(state.stays(2, NodeHealth::good()));
+        assert!(!state.stays(2, NodeHealth { is_stopping: true, ..NodeHealth::good() }));
+        assert!(!state.stays(2, NodeHealth { is_disk_broken: true, ..NodeHealth::good() }));
         assert_eq!(Arc::make_mut(&mut state.membership).request_removal("http://m2:1"), Ok(Some(2)));
-        assert!(!state.stays(2, Health::good()));
+        assert!(!state.stays(2, NodeHealth::good()));
     }
 }

@@ -13,7 +13,7 @@ use crate::limits::RECENT_TICKS;
 use crate::rules::Rule;
 use crate::wire::command::{Command, Kind};
 use crate::wire::conf_change_result::ConfChangeResult;
-use crate::wire::health::{Health, TAKES_MOVES};
+use crate::wire::health::{NodeHealth, TAKES_MOVES};
 use crate::wire::hello::Identity;
 use crate::wire::version::{PROTOCOL_OF_MOVES, PROTOCOL_OF_PACKS};
 use crate::{Failure, Refusal, url};
@@ -42,7 +42,11 @@ pub(super) fn request(state: &RaftState, id: u64, url: &str) -> Result<(Command,
 /// `own` is the leader's health.
 ///
 /// A member that this leader has never heard does not count, because the member whose URL changes may be down.
-pub(super) fn obstacle(state: &RaftState, own: Health, request: &Command) -> Option<(ConfChangeResult, u64)> {
+pub(super) fn obstacle(
+    state: &RaftState,
+    own: NodeHealth,
+    request: &Command,
+) -> Option<(ConfChangeResult, u64)> {
     let RaftState { membership, peers, .. } = state;
     if !membership.members.contains_key(&request.client) {
         return Some((ConfChangeResult::NotAMember, request.client));

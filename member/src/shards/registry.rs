@@ -15,13 +15,13 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use super::budget::Budget;
-use super::disk_space::DiskSpace;
-use super::member_reports::{LastReports, MemberReports};
 use crate::error::lock;
 use crate::group::delay::Stalls;
 use crate::group::view::View;
 use crate::pending::Calls;
+use crate::shards::health::member_reports::{LastReports, MemberReports};
+use crate::shards::storage::budget::Budget;
+use crate::shards::storage::disk_space::DiskSpace;
 use crate::wire::membership::Membership;
 use crate::wire::report::MemberReport;
 use crate::{Config, Failure};
@@ -240,7 +240,7 @@ impl ReplicaRegistry {
             .store(time.saturating_sub(now.as_micros() as u64).max(1), Relaxed);
     }
 
-    /// The [time for the queries](super::cluster_clock) of a shard, in microseconds since 1970. Returns `None` until this member
+    /// The [time for the queries](crate::shards::health::cluster_clock) of a shard, in microseconds since 1970. Returns `None` until this member
     /// has learned it.
     pub(super) fn query_time(&self, shard: u16, now: Duration) -> Option<u64> {
         let offset = self.clock_offsets[usize::from(shard)].load(Relaxed);

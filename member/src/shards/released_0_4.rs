@@ -1,11 +1,11 @@
 //! The table, the journal and the restored parts of 0.4.0 (a152860e), as it writes them. Change these tests only by adding.
 #![allow(clippy::needless_update, reason = "later releases may add fields")]
 
-use super::files::{JOURNAL, ROOT};
-use super::journal::{JournalBase, LogMark, Replicas, ShardRecord};
-use super::names::{STATE, directory_name, replica_of};
-use super::part::{self, LastEntry, Part};
 use super::table::{Joining, Placed, Row, Table};
+use crate::shards::storage::files::{JOURNAL, ROOT};
+use crate::shards::storage::journal::{JournalBase, LogMark, Replicas, ShardRecord};
+use crate::shards::storage::names::{STATE, directory_name, replica_of};
+use crate::shards::storage::part::{self, LastEntry, Part};
 use crate::wire::released_0_4::{assert_bytes, assert_fields};
 
 #[test]

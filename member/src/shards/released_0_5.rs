@@ -3,12 +3,12 @@
 
 use prost::Message as _;
 
-use super::damaged_log::Unfiled;
-use super::journal::{LogMark, ShardRecord};
-use super::part::LastEntry;
-use super::set_aside::replica_in;
 use super::table::{Placed, RecoveryRecord, Row, Table};
 use crate::ReplicaKey;
+use crate::shards::storage::damaged_log::Unfiled;
+use crate::shards::storage::journal::{LogMark, ShardRecord};
+use crate::shards::storage::part::LastEntry;
+use crate::shards::storage::set_aside::replica_in;
 use crate::snapshot::backup::Label;
 use crate::snapshot::checkpoint::{KeptAnswer, SnapshotHead};
 use crate::wire::released_0_4::assert_fields;

@@ -9,21 +9,20 @@ use std::time::Duration;
 use bytes::Bytes;
 use raftring::raftpb::Message;
 
-use super::edits::Edit;
-use super::health::ClusterHealth;
 use super::registry::ReplicaRegistry;
-use super::relay_server::Incoming;
 use super::table::{Root, Table};
-use super::traffic::{ShardEvent, WorkerInput};
 use crate::error::lock;
-use crate::group::submitter::Submitter;
 use crate::group::view::View;
+use crate::shards::calls::relay_server::Incoming;
+use crate::shards::control::edits::Edit;
+use crate::shards::health::cluster_view::ClusterView;
+use crate::shards::worker::traffic::{ShardEvent, WorkerInput};
 use crate::wire::batch::{REQUEST_BYTES_MAX, of_shard};
 use crate::wire::relay::RelayRequest;
 use crate::wire::report::MemberReport;
 use crate::{Config, Failure, Refusal, Sharded};
 
-/// An input of the [supervisor](super::supervisor).
+/// An input of the [supervisor](crate::shards::control::supervisor).
 pub(crate) enum Signal {
     /// The root group has applied a new table.
     Table,
@@ -54,11 +53,10 @@ pub(crate) struct Router<S: Sharded> {
     config: Config,
     registry: Arc<ReplicaRegistry>,
     inboxes: Arc<dyn Inboxes<S>>,
-    submitter: Arc<Submitter>,
     /// Only the root group's state machine replaces the table.
     table: Mutex<Arc<Table>>,
     /// Only the supervisor replaces the health.
-    health: Mutex<ClusterHealth>,
+    health: Mutex<ClusterView>,
 }
 
 impl<S: Sharded> Router<S> {
@@ -66,9 +64,8 @@ impl<S: Sharded> Router<S> {
         Arc::new(Self {
             registry: Arc::new(ReplicaRegistry::new(&config, volume_bytes)),
             inboxes,
-            submitter: Submitter::new(config.timeout, true),
             table: Mutex::default(),
-            health: Mutex::new(ClusterHealth::blank(&config)),
+            health: Mutex::new(ClusterView::blank(&config)),
             config,
         })
     }
@@ -79,10 +76,6 @@ impl<S: Sharded> Router<S> {
 
     pub(crate) const fn registry(&self) -> &Arc<ReplicaRegistry> {
         &self.registry
-    }
-
-    pub(crate) const fn submitter(&self) -> &Arc<Submitter> {
-        &self.submitter
     }
 
     pub(crate) fn worker_count(&self) -> usize {
@@ -143,12 +136,12 @@ impl<S: Sharded> Router<S> {
         self.signal(Signal::Table);
     }
 
-    pub(crate) fn health(&self) -> ClusterHealth {
+    pub(crate) fn health(&self) -> ClusterView {
         lock(&self.health).clone()
     }
 
     /// Returns the former health.
-    pub(super) fn replace_health(&self, health: ClusterHealth) -> ClusterHealth {
+    pub(super) fn replace_health(&self, health: ClusterView) -> ClusterView {
         mem::replace(&mut *lock(&self.health), health)
     }
 
@@ -182,14 +175,14 @@ impl<S: Sharded> Router<S> {
         if let Some((shard, from, body)) = of_shard(request) {
             if body.len() <= REQUEST_BYTES_MAX && has_room(shard) {
                 let respond = Box::new(|body| responder.respond(body));
-                self.push(shard, ShardEvent::Batch { member, from, body, respond });
+                self.push(shard, ShardEvent::ForwardRequest { member, from, body, respond });
             }
         } else if let Some(relayed) = RelayRequest::decode(request) {
             let shard = relayed.head.shard.try_into().unwrap_or(u16::MAX);
             // A batch without room is dropped here, and then responds that it has had no effect.
             let incoming = Incoming::new(member, relayed, |body| responder.respond(body));
             if has_room(shard) {
-                self.push(shard, ShardEvent::Relay(incoming));
+                self.push(shard, ShardEvent::RelayRequest(incoming));
             }
         } else if let Some(report) = MemberReport::of_request(request) {
             self.registry.note_report(member, Arc::new(report), now);

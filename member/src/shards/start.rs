@@ -10,14 +10,14 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::files::{self, Files};
-use super::health::awaited;
 use super::registry::ReplicaRegistry;
-use super::replica_keys::PublishedKeys;
 use super::router::Router;
 use crate::disk::Dir;
 use crate::error::catching;
 use crate::group::view::View;
+use crate::shards::health::cluster_view::awaited;
+use crate::shards::storage::files::{self, Files};
+use crate::shards::storage::replica_keys::PublishedKeys;
 use crate::{Config, Failure, Sharded};
 
 /// A start goes on without the shards that have made no progress for this time, because one that hangs must not stop the others.
@@ -88,7 +88,7 @@ pub(crate) enum Awaited {
     /// Some replicas have not started, for this reason.
     Replicas(String),
     /// The first status of a new member must count the replica moves to it, so the root group's view needs a recent health.
-    Health,
+    NodeHealth,
     Nothing,
 }
 
@@ -124,7 +124,7 @@ impl StartWait {
             let since = *self.replicas_started_at.get_or_insert(now);
             let is_outdated = config.is_spread() && root.health_time <= since && !root.has_stopped;
             return Ok(if is_outdated && now < since + SHARD_WAIT_MAX {
-                Awaited::Health
+                Awaited::NodeHealth
             } else {
                 Awaited::Nothing
             });

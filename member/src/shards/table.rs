@@ -6,15 +6,15 @@
 //!
 //! # A replica move
 //!
-//! The root group's leader runs the [`planner`](super::planner) at each tick of its
-//! [`coordinator`](super::coordinator), and proposes the result. Every member applies it in [`Root`], and
+//! The root group's leader runs the [`planner`](crate::shards::control::planner) at each tick of its
+//! [`coordinator`](crate::shards::control::coordinator), and proposes the result. Every member applies it in [`Root`], and
 //! passes [`Table::target`] to its nodes. A move from member A to B takes three tables:
 //!
 //! 1. **Joining.** The planner's `begin_move` adds a replica at B to [`Row::replicas`], and names it in [`Row::joining`].
 //!    - B's coordinator creates the replica with an empty log (`create_replicas`, [`Table::first_base`]).
 //!    - The shard's leader adds the replica as a learner ([`placement`](crate::group::placement)), sends it a snapshot, and
 //!      promotes it when it has caught up. The shard now has one voter more than before.
-//! 2. **Retired.** The leader's [report](super::reporter) shows that the new replica votes and keeps up, and that a majority has
+//! 2. **Retired.** The leader's [report](crate::shards::health::reporter) shows that the new replica votes and keeps up, and that a majority has
 //!    applied the promotion. The planner's `advance_move` then moves A's replica to [`Row::retired`].
 //!    - A's replica keeps running. It relays new calls, and gets up to five election timeouts to finish its open calls. If it
 //!      leads, it transfers the leadership.
@@ -22,7 +22,7 @@
 //! 3. **Dropped.** The leader's report shows that a majority has applied the removal. The planner's
 //!    `drop_removed` then takes the replica out of the row.
 //!    - A closes its replica once [`Table::has_dropped`] is true and a leader reports voters without that replica.
-//!    - [`ShardLogs::delete`](super::logs::ShardLogs::delete) deletes the replica's directory.
+//!    - [`ShardLogs::delete`](crate::shards::storage::logs::ShardLogs::delete) deletes the replica's directory.
 //!
 //! During step 1, `advance_move` cancels the move if B falls silent, has trouble or leaves, or if the move makes no progress: it retires
 //! the new replica instead of the old one, and the rest is the same. Like each step, that needs a report from the shard's leader.
@@ -80,7 +80,7 @@ pub(crate) struct Table {
     #[prost(fixed64, repeated, tag = "7")]
     pub(crate) absent: Vec<u64>,
     /// Until this time, only the removal of a member moves replicas. In microseconds since 1970, by the
-    /// [cluster's clock](super::cluster_clock).
+    /// [cluster's clock](crate::shards::health::cluster_clock).
     #[prost(uint64, tag = "8")]
     pub(crate) suspended_until: u64,
     /// The id of the cluster whose backup the initial members have restored in parts, or 0.
@@ -108,7 +108,7 @@ pub(crate) struct Row {
     pub(crate) retired: Vec<Placed>,
     #[prost(message, optional, tag = "5")]
     pub(crate) joining: Option<Joining>,
-    /// True during a [recovery](super::recovery): `replicas` has only the survivor, which removes the retired
+    /// True during a [recovery](crate::shards::control::recovery): `replicas` has only the survivor, which removes the retired
     /// ones without a majority.
     #[prost(bool, tag = "6")]
     pub(crate) is_recovering: bool,
@@ -116,10 +116,10 @@ pub(crate) struct Row {
     /// retired its replica.
     #[prost(message, repeated, tag = "7")]
     pub(crate) recoveries: Vec<RecoveryRecord>,
-    /// The ids of the last replicas that a [rebuild](super::rebuild) has retired. Their members keep their directories.
+    /// The ids of the last replicas that a [rebuild](crate::shards::control::rebuild) has retired. Their members keep their directories.
     #[prost(uint64, repeated, tag = "8")]
     pub(crate) rebuilt: Vec<u64>,
-    /// The listed replicas whose state [differs](super::sources). A planner of release 0.5.0 drops this field and the next one.
+    /// The listed replicas whose state [differs](crate::shards::control::sources). A planner of release 0.5.0 drops this field and the next one.
     #[prost(message, repeated, tag = "9")]
     pub(crate) different: Vec<Difference>,
     /// The version of the table with the last verdict on the replicas, or 0.

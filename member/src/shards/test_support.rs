@@ -4,9 +4,9 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::journal::ShardRecord;
-use super::member_reports::MemberReports;
 use crate::Config;
+use crate::shards::health::member_reports::MemberReports;
+use crate::shards::storage::journal::ShardRecord;
 use crate::sim::SimDir;
 use crate::snapshot::base::MemberBase;
 use crate::snapshot::checkpoint::{Checkpoint, SnapshotMeta};

@@ -12,7 +12,7 @@ pub(crate) const CAN_LOSE_VOTER: u64 = 1;
 /// The leader transfers its leadership only to a voter that can take it.
 pub(crate) const CHECKS_TRANSFERS: u64 = 2;
 /// The heartbeat's `log_term` has a bit for each voter, in the order of their ids. A bit is set if that voter can take the
-/// leadership. A leader that sets this flag also reads [`Health::is_stopping`].
+/// leadership. A leader that sets this flag also reads [`NodeHealth::is_stopping`].
 pub(crate) const NAMES_SUCCESSORS: u64 = 4;
 /// The leader can read a batch with a `Move`.
 pub(crate) const TAKES_MOVES: u64 = 8;
@@ -64,7 +64,7 @@ impl HeartbeatMarks {
 /// What a member adds to each response to a heartbeat. The values travel in fields that Raft does not use in that response, and
 /// that earlier releases leave empty and ignore.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub(crate) struct Health {
+pub(crate) struct NodeHealth {
     /// The index of the last entry that the sender's state machine has applied.
     pub(crate) applied: u64,
     /// The sender is too far behind, and accepts no more entries.
@@ -109,7 +109,7 @@ pub(crate) struct Impairment {
 
 /// How well a member with shards is suited to lead. All its nodes report this.
 #[derive(Clone, Copy)]
-pub(crate) struct Standing {
+pub(crate) struct LeaderFitness {
     pub(crate) impairment: Impairment,
     pub(crate) leader_priority: u8,
 }
@@ -155,7 +155,7 @@ impl Impairment {
     }
 }
 
-impl Health {
+impl NodeHealth {
     pub(crate) fn write(&self, response: &mut eraftpb::Message) {
         response.index = self.applied;
         response.log_term = self.clock;
@@ -225,11 +225,12 @@ mod tests {
 
     #[test]
     fn the_priority_lies_between_the_two_versions() {
-        let health = Health { protocol: 3, leader_priority: u8::MAX, app_version: 7, ..Health::default() };
+        let health =
+            NodeHealth { protocol: 3, leader_priority: u8::MAX, app_version: 7, ..NodeHealth::default() };
         let mut response = eraftpb::Message::default();
         response.set_msg_type(eraftpb::MessageType::MsgHeartbeatResponse);
         health.write(&mut response);
         assert_eq!(response.reject_hint, 0x0007_ff03_0000_0001);
-        assert_eq!(Health::read(&from_raft_rs(response).expect("a valid message")), Some(health));
+        assert_eq!(NodeHealth::read(&from_raft_rs(response).expect("a valid message")), Some(health));
     }
 }

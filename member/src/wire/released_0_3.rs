@@ -8,7 +8,7 @@ use raftring::raftpb::{self, ConfChange, ConfChangeType};
 
 use super::batch::{BATCH_COMMANDS_MAX, Batch, LEADER_IS_BEHIND, REQUEST_BYTES_MAX};
 use super::command::{Command, Kind};
-use super::health::{CAN_LOSE_VOTER, CHECKS_TRANSFERS, Health};
+use super::health::{CAN_LOSE_VOTER, CHECKS_TRANSFERS, NodeHealth};
 use super::hello::{self, HELLO_BYTES_MAX, HELLO_PATH, Hello, Identity};
 use super::membership::{Membership, REPLICA, change_of};
 use super::pack;
@@ -139,7 +139,7 @@ fn the_flags_of_a_heartbeat() {
 
 #[test]
 fn the_health_in_a_response_to_a_heartbeat() {
-    let read = |bytes: &[u8]| Health::read(&raftpb::Message::decode(bytes).expect("a message"));
+    let read = |bytes: &[u8]| NodeHealth::read(&raftpb::Message::decode(bytes).expect("a message"));
     for (bytes, is_behind) in [
         (b"\x08\x09\x10\x02\x18\x01\x28\x09\x30\x05\x58\x81\x80\x80\x80\x20", false),
         (b"\x08\x09\x10\x02\x18\x01\x28\x09\x30\x05\x58\x83\x80\x80\x80\x20", true),

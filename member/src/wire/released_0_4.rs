@@ -11,7 +11,7 @@ use raftring::raft_rs::from_raft_rs;
 use super::batch::{of_shard, to_shard};
 use super::conf_change_result::ConfChangeResult;
 use super::health::{
-    CAN_LOSE_VOTER, CHECKS_TRANSFERS, Health, HeartbeatMarks, NAMES_SUCCESSORS, ROUND_CONTEXT_BYTES,
+    CAN_LOSE_VOTER, CHECKS_TRANSFERS, HeartbeatMarks, NAMES_SUCCESSORS, NodeHealth, ROUND_CONTEXT_BYTES,
     TAKES_MOVES,
 };
 use super::hello::{Hello, Identity, Notice};
@@ -228,20 +228,20 @@ fn the_numbers_of_verdicts() {
 #[test]
 fn each_flag_in_the_response_to_a_heartbeat() {
     for (health, flag) in [
-        (Health { is_behind: true, ..Default::default() }, 2),
-        (Health { is_stopping: true, ..Default::default() }, 4),
-        (Health { reads_conf_change_results: true, ..Default::default() }, 8),
-        (Health { is_repeated: true, ..Default::default() }, 16),
-        (Health { is_disk_broken: true, ..Default::default() }, 32),
-        (Health { is_isolated: true, ..Default::default() }, 64),
-        (Health { has_tls: true, ..Default::default() }, 128),
-        (Health { is_released: true, ..Default::default() }, 256),
+        (NodeHealth { is_behind: true, ..Default::default() }, 2),
+        (NodeHealth { is_stopping: true, ..Default::default() }, 4),
+        (NodeHealth { reads_conf_change_results: true, ..Default::default() }, 8),
+        (NodeHealth { is_repeated: true, ..Default::default() }, 16),
+        (NodeHealth { is_disk_broken: true, ..Default::default() }, 32),
+        (NodeHealth { is_isolated: true, ..Default::default() }, 64),
+        (NodeHealth { has_tls: true, ..Default::default() }, 128),
+        (NodeHealth { is_released: true, ..Default::default() }, 256),
     ] {
         let mut response = eraftpb::Message::default();
         response.set_msg_type(MessageType::MsgHeartbeatResponse);
         health.write(&mut response);
         assert_eq!(response.reject_hint, 1 | flag, "{health:?}");
-        assert_eq!(Health::read(&from_raft_rs(response).expect("a valid message")), Some(health));
+        assert_eq!(NodeHealth::read(&from_raft_rs(response).expect("a valid message")), Some(health));
     }
 }
 

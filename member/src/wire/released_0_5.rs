@@ -8,15 +8,15 @@ use raft::eraftpb::{self, MessageType};
 use raftring::raft_rs::from_raft_rs;
 
 use super::command::{Command, Kind, SUBMIT_NUMBERS, is_check};
-use super::health::{Health, HeartbeatMarks, Impairment, SHARD_IS_FULL, TAKES_HOLDS};
+use super::health::{HeartbeatMarks, Impairment, NodeHealth, SHARD_IS_FULL, TAKES_HOLDS};
 use super::hello::{self, Hello, Identity, Joiner};
 use super::membership::Membership;
 use super::pack;
 use super::relay::{CallOutcome, FinalCause, RelayedCall};
 use super::released_0_4::{assert_bytes, assert_fields};
 use super::report::{
-    AnswerHash, DifferentReplica, FailedReplica, HealthSummary, LeaderReport, MemberReport, Orphan, Stage,
-    StageProgress, Unheard,
+    AnswerHash, DifferentReplica, FailedReplica, LeaderReport, MemberReport, Orphan, ReportedShardHealth,
+    Stage, StageProgress, Unheard,
 };
 use crate::Config;
 
@@ -35,7 +35,7 @@ fn the_fields_that_reports_have_gained() {
         clock: Some(0) => b"\x88\x01\0",
         agreed_time: Some(0) => b"\x90\x01\0",
         stages: vec![StageProgress::default()] => b"\x9a\x01\0",
-        summary: Some(HealthSummary::default()) => b"\xa2\x01\0",
+        summary: Some(ReportedShardHealth::default()) => b"\xa2\x01\0",
         is_disk_hung: true => b"\xa8\x01\x01",
         is_state_hung: true => b"\xb0\x01\x01",
         delay_micros: Some(0) => b"\xb8\x01\0",
@@ -72,7 +72,7 @@ fn the_fields_of_the_new_parts_of_a_report() {
         shard: 7 => b"\x08\x07",
         index: 7 => b"\x10\x07",
     });
-    assert_fields!(HealthSummary {
+    assert_fields!(ReportedShardHealth {
         leaderless: vec![3, 4] => b"\x0a\x02\x03\x04",
         under_replicated: vec![3, 4] => b"\x12\x02\x03\x04",
         moves_left: 7 => b"\x18\x07",
@@ -159,21 +159,21 @@ fn the_version_in_a_hello_and_in_a_request_to_join() {
 #[test]
 fn each_new_field_in_the_response_to_a_heartbeat() {
     let delay = Duration::from_millis(10);
-    let impaired = |impairment| Health { impairment: Some(impairment), ..Default::default() };
+    let impaired = |impairment| NodeHealth { impairment: Some(impairment), ..Default::default() };
     for (health, bits) in [
-        (Health { is_disk_full: true, ..Default::default() }, 512),
+        (NodeHealth { is_disk_full: true, ..Default::default() }, 512),
         (impaired(Impairment { is_different: true, delay, ..Default::default() }), 1 << 24 | 1_024),
         (impaired(Impairment { unreachable: 7, delay, ..Default::default() }), 1 << 24 | 7 << 16),
         (impaired(Impairment { delay: 7 * delay, ..Default::default() }), 7 << 24),
-        (Health { protocol: 4, ..Default::default() }, 4 << 32),
-        (Health { leader_priority: 7, ..Default::default() }, 7 << 40),
-        (Health { app_version: 7, ..Default::default() }, 7 << 48),
+        (NodeHealth { protocol: 4, ..Default::default() }, 4 << 32),
+        (NodeHealth { leader_priority: 7, ..Default::default() }, 7 << 40),
+        (NodeHealth { app_version: 7, ..Default::default() }, 7 << 48),
     ] {
         let mut response = eraftpb::Message::default();
         response.set_msg_type(MessageType::MsgHeartbeatResponse);
         health.write(&mut response);
         assert_eq!(response.reject_hint, 1 | bits, "{health:?}");
-        assert_eq!(Health::read(&from_raft_rs(response).expect("a valid message")), Some(health));
+        assert_eq!(NodeHealth::read(&from_raft_rs(response).expect("a valid message")), Some(health));
     }
 }
 

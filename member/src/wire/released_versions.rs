@@ -7,7 +7,7 @@ use raftring::raftpb::{ConfChange, ConfChangeType};
 
 use super::batch::{Batch, BatchId};
 use super::command::{Command, Kind};
-use super::health::{self, Health, NAMES_SUCCESSORS, TAKES_MOVES};
+use super::health::{self, NAMES_SUCCESSORS, NodeHealth, TAKES_MOVES};
 use super::hello::{self, Hello, Identity, Joiner, Notice};
 use super::membership::{Membership, change_of};
 use super::pack;
@@ -100,25 +100,26 @@ fn commands_and_their_batch() {
 #[test]
 fn the_health_in_a_response_to_a_heartbeat() {
     let (health, mut response) = (
-        Health { applied: 5, is_behind: true, clock: 9, protocol: 2, ..Health::default() },
+        NodeHealth { applied: 5, is_behind: true, clock: 9, protocol: 2, ..NodeHealth::default() },
         eraftpb::Message::default(),
     );
     response.set_msg_type(eraftpb::MessageType::MsgHeartbeatResponse);
     let convert = |response| raftring::raft_rs::from_raft_rs(response).expect("a valid message");
-    assert_eq!(Health::read(&convert(response.clone())), None);
+    assert_eq!(NodeHealth::read(&convert(response.clone())), None);
     health.write(&mut response);
     let sent = convert(response);
     assert_eq!((sent.index(), sent.log_term(), sent.reject_hint()), (5, 9, 2 << 32 | 3));
-    assert_eq!(Health::read(&sent), Some(health));
+    assert_eq!(NodeHealth::read(&sent), Some(health));
 }
 
 #[test]
 fn the_flags_that_earlier_releases_ignore() {
     let mut response = eraftpb::Message::default();
     response.set_msg_type(eraftpb::MessageType::MsgHeartbeatResponse);
-    Health { is_stopping: true, is_disk_broken: true, ..Health::default() }.write(&mut response);
+    NodeHealth { is_stopping: true, is_disk_broken: true, ..NodeHealth::default() }.write(&mut response);
     assert_eq!(response.reject_hint, 1 | 4 | 32);
-    Health { reads_conf_change_results: true, is_isolated: true, ..Health::default() }.write(&mut response);
+    NodeHealth { reads_conf_change_results: true, is_isolated: true, ..NodeHealth::default() }
+        .write(&mut response);
     health::repeat(&mut response);
     assert_eq!((response.reject_hint, NAMES_SUCCESSORS), (1 | 8 | 16 | 64, 4));
 }
@@ -166,6 +167,6 @@ fn version_3() {
     assert_eq!(Notice::Reached(0x1d).to_form(&identity()), "cluster=c1&reached=1d");
     assert_eq!(Notice::read("cluster=c1&reached=1d", &identity()), Some(Notice::Reached(0x1d)));
     let mut response = eraftpb::Message::default();
-    Health { has_tls: true, ..Health::default() }.write(&mut response);
+    NodeHealth { has_tls: true, ..NodeHealth::default() }.write(&mut response);
     assert_eq!((response.reject_hint, TAKES_MOVES), (1 | 128, 8));
 }

@@ -69,7 +69,7 @@ pub(crate) struct MemberReport {
     /// The part of `room` that new replicas may take outside a repair. A member of release 0.4.0 sends none.
     #[prost(uint64, optional, tag = "15")]
     pub(crate) spare_room: Option<u64>,
-    /// The members whose reports the sender gets over a link that is not [unreliable](crate::shards::unreliable_links), in the
+    /// The members whose reports the sender gets over a link that is not [unreliable](crate::shards::health::unreliable_links), in the
     /// order of their ids. The list has the sender itself, unless it is of 0.4.0.
     #[prost(fixed64, repeated, tag = "16")]
     pub(crate) heard: Vec<u64>,
@@ -83,7 +83,7 @@ pub(crate) struct MemberReport {
     pub(crate) stages: Vec<StageProgress>,
     /// The sender adds this while it knows of a broken link, for the members at the ends of that link.
     #[prost(message, optional, tag = "20")]
-    pub(crate) summary: Option<HealthSummary>,
+    pub(crate) summary: Option<ReportedShardHealth>,
     /// The sender's journal has finished no fsync for an election timeout. `is_troubled` is set too.
     #[prost(bool, tag = "21")]
     pub(crate) is_disk_hung: bool,
@@ -156,7 +156,7 @@ pub(crate) struct DifferentReplica {
 
 /// The health of the shards, from the reports that the sender gets.
 #[derive(Clone, PartialEq, prost::Message)]
-pub(crate) struct HealthSummary {
+pub(crate) struct ReportedShardHealth {
     #[prost(uint32, repeated, tag = "1")]
     pub(crate) leaderless: Vec<u32>,
     #[prost(uint32, repeated, tag = "2")]

@@ -18,7 +18,7 @@ use crate::api::check::Checked;
 use crate::api::member::refused;
 use crate::apply::checks::Verdict;
 use crate::error::lock;
-use crate::shards::evidence::OperatorProbe;
+use crate::shards::control::evidence::OperatorProbe;
 use crate::system::host::spawn;
 use crate::{Backup, Member, Pending, RecoveredShard, Refusal, StateMachine};
 

@@ -8,9 +8,9 @@ use crate::api::admin::ShardOperations;
 use crate::api::check::{CheckCall, Checked};
 use crate::apply::checks::{Digest, Verdict};
 use crate::apply::progress::Progress;
-use crate::shards::edits::Edit;
-use crate::shards::evidence::OperatorProbe;
-use crate::shards::verdicts::Judgment;
+use crate::shards::control::edits::Edit;
+use crate::shards::control::evidence::OperatorProbe;
+use crate::shards::control::verdicts::Judgment;
 use crate::wire::command::{CHECK_CLIENT, CHECK_DATA};
 use crate::{Backup, ClientId, Pending, RecoveredShard, Sharded};
 

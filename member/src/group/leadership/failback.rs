@@ -14,7 +14,7 @@ use crate::group::raft_state::RaftState;
 use crate::group::wish::{Cause, Wish};
 use crate::limits::ELECTION_TICKS;
 use crate::rules::Rule;
-use crate::wire::health::Health;
+use crate::wire::health::NodeHealth;
 
 /// How many ticks a preferred voter must keep up before it gets the leadership. A member in a crash loop keeps up for a moment after
 /// each start, and each of its crashes would then cost an election. The wait itself costs nothing, because the leader serves well.
@@ -33,7 +33,12 @@ pub(super) struct Failback {
 
 impl Failback {
     /// Wishes for the most preferred voter that can lead, once that has kept up long enough.
-    pub(super) fn tick(&mut self, state: &RaftState, own: Health, target: Option<&Target>) -> Option<Wish> {
+    pub(super) fn tick(
+        &mut self,
+        state: &RaftState,
+        own: NodeHealth,
+        target: Option<&Target>,
+    ) -> Option<Wish> {
         let preferred = if state.is_leader() { preferred(state, own, target) } else { Vec::new() };
         self.count_kept_up(state, &preferred);
         let best = preferred.into_iter().find(|id| can_lead(state, *id))?;
@@ -67,7 +72,7 @@ impl Failback {
 }
 
 /// The members that are preferred to this leader and not impaired, the most preferred first.
-fn preferred(state: &RaftState, own: Health, target: Option<&Target>) -> Vec<u64> {
+fn preferred(state: &RaftState, own: NodeHealth, target: Option<&Target>) -> Vec<u64> {
     let health = |id| if id == state.id() { own } else { state.peers.health(id) };
     // The sort is stable, so a member of the leader's priority is preferred only if it stands before the leader here.
     let mut order = match target {
@@ -89,12 +94,12 @@ mod tests {
     use crate::group::impairment::tests::impairment;
     use crate::group::placement::TargetReplica;
 
-    fn with_priority(leader_priority: u8) -> Health {
-        Health { leader_priority, impairment: impairment(0, 10), ..Health::good() }
+    fn with_priority(leader_priority: u8) -> NodeHealth {
+        NodeHealth { leader_priority, impairment: impairment(0, 10), ..NodeHealth::good() }
     }
 
     /// The ticks and the targets of the transfers that member 1 asks for in 80 election timeouts, while it stays the leader.
-    fn transfers([own, second, third]: [Health; 3], target: Option<&Target>) -> Vec<(u64, u64)> {
+    fn transfers([own, second, third]: [NodeHealth; 3], target: Option<&Target>) -> Vec<(u64, u64)> {
         let mut state = RaftState::leader();
         let mut failback = Failback::default();
         let mut transfers = Vec::new();
@@ -120,12 +125,12 @@ mod tests {
     fn a_voter_that_is_unfit_gets_no_leadership_by_its_priority() {
         let high = with_priority(2);
         for unfit in [
-            Health { impairment: impairment(0, 60), ..high },
-            Health { impairment: impairment(1, 10), ..high },
-            Health { is_isolated: true, ..high },
-            Health { is_stopping: true, ..high },
-            Health { is_disk_broken: true, ..high },
-            Health { is_behind: true, ..high },
+            NodeHealth { impairment: impairment(0, 60), ..high },
+            NodeHealth { impairment: impairment(1, 10), ..high },
+            NodeHealth { is_isolated: true, ..high },
+            NodeHealth { is_stopping: true, ..high },
+            NodeHealth { is_disk_broken: true, ..high },
+            NodeHealth { is_behind: true, ..high },
         ] {
             assert_eq!(
                 transfers([with_priority(0), with_priority(1), unfit], None)[0],

@@ -70,7 +70,7 @@ impl Impaired {
 mod tests {
     use super::*;
     use crate::group::impairment::tests::impairment;
-    use crate::wire::health::Health;
+    use crate::wire::health::NodeHealth;
 
     /// The tick of the first transfer of a leader with the first impairment, and its target.
     fn transfer(impairments: [Option<Impairment>; 3]) -> Option<(u32, Wish)> {
@@ -89,7 +89,7 @@ mod tests {
             state.pass(1);
             for (id, impairment) in [(2, second), (3, third)] {
                 let applied = state.raft.raft.raft_log.committed;
-                state.hear(id, Health { applied, impairment, ..Health::good() });
+                state.hear(id, NodeHealth { applied, impairment, ..NodeHealth::good() });
             }
             Some((tick, impaired.tick(&state, own)?))
         })

@@ -43,7 +43,7 @@ use super::raft_state::RaftState;
 use super::wish::{Cause, Wish};
 use crate::limits::RECENT_TICKS;
 use crate::pending::Reply;
-use crate::wire::health::Health;
+use crate::wire::health::NodeHealth;
 
 /// What raft-rs must do for a wish.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -120,7 +120,7 @@ impl Leadership {
     pub(super) fn tick(
         &mut self,
         state: &RaftState,
-        own: Health,
+        own: NodeHealth,
         hang_ticks: u64,
         target: Option<&Target>,
     ) -> Option<Step> {
@@ -202,7 +202,7 @@ mod tests {
         let mut state = RaftState::leader();
         let [heard, silent, unknown] =
             ["http://m2:1", "http://m3:1", "http://m4:1"].map(|url| call(&mut leadership, &state, url));
-        state.hear(2, Health::good());
+        state.hear(2, NodeHealth::good());
         assert_eq!(leadership.advance_calls(&state), [Step::Ping]);
         assert_eq!(leadership.advance_calls(&state), []);
         assert_eq!(leadership.note_response(&state, 3), None);
@@ -218,8 +218,8 @@ mod tests {
     fn winner(wishes: [Wish; 2]) -> Option<u64> {
         let mut leadership = Leadership::default();
         let mut state = RaftState::leader();
-        state.hear(2, Health::good());
-        state.hear(3, Health::good());
+        state.hear(2, NodeHealth::good());
+        state.hear(3, NodeHealth::good());
         let carry_out = |state: &mut RaftState, step| {
             if let Some(Step::Transfer(id)) = step {
                 state.raft.transfer_leader(id);

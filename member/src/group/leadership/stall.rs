@@ -12,7 +12,7 @@ use crate::group::warnings::Warning;
 use crate::group::wish::{Cause, Wish};
 use crate::limits::ELECTION_TICKS;
 use crate::rules::Rule;
-use crate::wire::health::Health;
+use crate::wire::health::NodeHealth;
 
 /// Another voter must have been ahead for this time. A burst stalls all members at about the same time, so with a shorter wait the
 /// first one to recover would get the leadership, although it is no faster.
@@ -35,7 +35,7 @@ pub(super) struct Stall {
 
 impl Stall {
     /// `hang_ticks` is how long a follower has waited for a snapshot or for old entries.
-    pub(super) fn tick(&mut self, state: &RaftState, own: Health, hang_ticks: u64) -> Option<Wish> {
+    pub(super) fn tick(&mut self, state: &RaftState, own: NodeHealth, hang_ticks: u64) -> Option<Wish> {
         self.hangs = hang_ticks >> self.hang_transfers.min(u64::BITS - 1) >= state.ticks_in(HANG_TIME) as u64;
         let is_stalled =
             self.hangs || own.is_behind || own.applied < state.indexes_ago(ELECTION_TICKS).committed;
@@ -81,10 +81,10 @@ mod tests {
     fn a_stalled_leader_waits_twice_as_long_before_each_further_transfer() {
         let mut stall = Stall::default();
         let mut state = RaftState::leader();
-        let stalled = Health { is_behind: true, ..Health::good() };
+        let stalled = NodeHealth { is_behind: true, ..NodeHealth::good() };
         state.hear(2, stalled);
-        state.hear(3, Health::good());
-        assert!((0..100).all(|_| stall.tick(&state, Health::good(), 99).is_none()));
+        state.hear(3, NodeHealth::good());
+        assert!((0..100).all(|_| stall.tick(&state, NodeHealth::good(), 99).is_none()));
         let mut ticks = Vec::new();
         for tick in 1..=70 {
             if stall.tick(&state, stalled, 0) == Some(Cause::Stall.to(3)) {

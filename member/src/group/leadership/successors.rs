@@ -77,18 +77,18 @@ pub(in crate::group) fn can_lead(state: &RaftState, id: u64) -> bool {
 mod tests {
     use super::*;
     use crate::group::impairment::tests::impairment;
-    use crate::wire::health::Health;
+    use crate::wire::health::NodeHealth;
 
     #[test]
     fn the_successor_has_the_highest_priority_unless_it_lags_or_is_impaired() {
-        let plain = Health { impairment: impairment(0, 10), ..Health::good() };
-        let preferred = Health { leader_priority: 1, ..plain };
+        let plain = NodeHealth { impairment: impairment(0, 10), ..NodeHealth::good() };
+        let preferred = NodeHealth { leader_priority: 1, ..plain };
         for (second, third, expected_bits, expected) in [
             (preferred, plain, 0b010, 2),
             (plain, preferred, 0b100, 3),
-            (Health { is_behind: true, ..preferred }, plain, 0b100, 3),
-            (Health { impairment: impairment(0, 400), ..preferred }, plain, 0b100, 3),
-            (Health { is_stopping: true, ..preferred }, plain, 0, 3),
+            (NodeHealth { is_behind: true, ..preferred }, plain, 0b100, 3),
+            (NodeHealth { impairment: impairment(0, 400), ..preferred }, plain, 0b100, 3),
+            (NodeHealth { is_stopping: true, ..preferred }, plain, 0, 3),
             (preferred, preferred, 0, 3),
         ] {
             let mut state = RaftState::leader();

@@ -12,8 +12,8 @@ use crate::group::wish::Cause;
 use crate::group::{app_versions, catch_up, impairment};
 use crate::rules::{Rule, mutant};
 use crate::wire::health::{
-    CAN_LOSE_VOTER, CHECKS_TRANSFERS, Health, HeartbeatMarks, NAMES_SUCCESSORS, SHARD_IS_FULL, TAKES_HOLDS,
-    TAKES_MOVES,
+    CAN_LOSE_VOTER, CHECKS_TRANSFERS, HeartbeatMarks, NAMES_SUCCESSORS, NodeHealth, SHARD_IS_FULL,
+    TAKES_HOLDS, TAKES_MOVES,
 };
 use crate::wire::version::PROTOCOL_OF_MOVES;
 use crate::{Problem, StateMachine};
@@ -43,7 +43,7 @@ impl<S: StateMachine> Node<S> {
         self.driver.publish(view);
     }
 
-    fn view(&self, own: Health, log_bytes: u64) -> View {
+    fn view(&self, own: NodeHealth, log_bytes: u64) -> View {
         let state = &self.state;
         let raft = &state.raft.raft;
         let log = &raft.raft_log;
@@ -130,9 +130,9 @@ impl<S: StateMachine> Node<S> {
     }
 
     /// What this node adds to its heartbeat responses.
-    pub(super) fn health(&self) -> Health {
+    pub(super) fn health(&self) -> NodeHealth {
         let health = self.health_tracker.health(&self.state, self.is_behind(), self.stop.is_announced());
-        Health { is_released: self.placement.is_retired(&self.state) && !self.has_calls(), ..health }
+        NodeHealth { is_released: self.placement.is_retired(&self.state) && !self.has_calls(), ..health }
     }
 
     /// What this node adds to its heartbeats.

@@ -7,8 +7,8 @@ use super::run::Shape;
 use crate::Pending;
 use crate::group::ports::Input;
 use crate::rules::Rule;
-use crate::shards::relay::ShardCall;
-use crate::shards::traffic::ShardEvent;
+use crate::shards::calls::relay::ShardCall;
+use crate::shards::worker::traffic::ShardEvent;
 use crate::sim::Broken;
 use crate::sim::faults::End;
 use crate::sim::history::check;
@@ -127,12 +127,7 @@ fn the_write_of_a_member_that_has_missed_the_switch_has_one_version_at_all_repli
 
         let data = world.next_number().to_le_bytes().to_vec().into();
         let (reply, write) = begin();
-        let call = ShardCall {
-            body: RelayedCall { data, ..RelayedCall::default() },
-            is_query: false,
-            term: None,
-            reply,
-        };
+        let call = ShardCall::new(RelayedCall { data, ..RelayedCall::default() }, false, None, reply);
         world.router(0).push(shard, ShardEvent::Call(call));
         world.wake_receivers(0);
         world.answer_of(write)?.map(drop).map_err(|error| error.to_string())

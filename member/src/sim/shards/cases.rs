@@ -8,7 +8,7 @@ use crate::disk::Dir as _;
 use crate::group::resource_limits::ResourceLimits;
 use crate::limits::{Limits, limits};
 use crate::rules::Rule;
-use crate::shards::files;
+use crate::shards::storage::files;
 use crate::sim::Broken;
 use crate::sim::counts::Counts;
 use crate::sim::faults::End;
@@ -103,7 +103,7 @@ fn members_that_fill_their_disks_refuse_writes_and_still_serve_reads_and_restart
         let writes = world.counts.writes;
         world.run_for(2 * SECOND)?;
         check(world.counts.writes == writes, || "the disks are not full".into())?;
-        let reported = world.members().filter(|(_, it)| it.cluster_health.health.is_disk_full).count();
+        let reported = world.members().filter(|(_, it)| it.cluster_view.health.is_disk_full).count();
         check(reported >= 2, || format!("only {reported} members report a full disk"))?;
 
         for at in 0..3 {
@@ -145,7 +145,7 @@ fn the_leaders_at_a_member_whose_journal_hangs_yield_before_a_write_finds_that_o
         world.machines[0].app.hangs_until.insert(Thread::Journal, FOR_EVER);
         world.run_for(6 * SECOND)?;
         check(world.led()[1] + world.led()[2] == SHARDS, || format!("the leaders are {:?}", world.led()))?;
-        check(world.members().all(|(_, it)| !it.cluster_health.can_lose_voter), || {
+        check(world.members().all(|(_, it)| !it.cluster_view.can_lose_voter), || {
             "it counts as healthy".into()
         })?;
         world.repair()
@@ -283,7 +283,7 @@ fn a_state_machine_that_panics_at_all_members_stops_only_its_shard() {
                 .iter()
                 .all(|it| it.app.served[..4].as_flattened().iter().all(|it| *it > first))
         })?;
-        check(world.members().any(|(_, it)| it.cluster_health.health.failed == [SHARDS - 1]), || {
+        check(world.members().any(|(_, it)| it.cluster_view.health.failed == [SHARDS - 1]), || {
             "no member reports it".into()
         })?;
         world.repair()

@@ -161,14 +161,16 @@ impl World<'_> {
         term: Option<u64>,
     ) {
         let is_query = matches!(kind, CallKind::Read { .. });
-        let pending =
-            self.call_at(at, |calls| calls.call(shard, body, is_query, term)).expect("the shards run");
+        let pending = self
+            .call_at(at, |calls| calls.sender().call(shard, body, is_query, term))
+            .expect("the shards run");
         self.machines[at].app.calls.push((shard, Call { kind, id, pending }));
     }
 
     /// The backup fails if the shards of this machine do not run.
     pub(super) fn back_up(&mut self, at: usize, shard: u16) -> Pending<Backup> {
-        let backup = self.call_at(at, |calls| calls.ask(shard, |reply| Input::Read(Reader::Backup(reply))));
+        let backup =
+            self.call_at(at, |calls| calls.sender().ask(shard, |reply| Input::Read(Reader::Backup(reply))));
         backup.unwrap_or_else(|| begin().1)
     }
 

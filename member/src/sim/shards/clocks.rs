@@ -18,8 +18,9 @@ const TOLERANCE: u64 = 300 * MS;
 /// At this member, the age of the last write must be the time since it was made.
 fn check_age(world: &mut World<'_>, at: usize, granted_at: u64) -> Result<(), Broken> {
     let query = || RelayedCall { data: "age".into(), ..RelayedCall::default() };
-    let answer =
-        world.call_until_answered(|world| world.call_at(at, |calls| calls.call(0, query(), true, None)))?;
+    let answer = world.call_until_answered(|world| {
+        world.call_at(at, |calls| calls.sender().call(0, query(), true, None))
+    })?;
     let age = number_in(&answer.map_err(|error| error.to_string())?) as u64;
     let real = world.now - granted_at;
     check(age.abs_diff(real) <= TOLERANCE, || format!("at {at} a lease of {real} µs is {age} µs old"))

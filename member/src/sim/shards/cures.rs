@@ -69,7 +69,7 @@ impl World<'_> {
     fn printed_cures(&self) -> Vec<Cure> {
         let mut cures = Vec::from_iter(self.problems().iter().flat_map(Problem::cure));
         let is_leaderless =
-            |shard: &u16| self.members().any(|(_, it)| it.cluster_health.health.leaderless.contains(shard));
+            |shard: &u16| self.members().any(|(_, it)| it.cluster_view.health.leaderless.contains(shard));
         let leaderless = (0..self.cluster.shard_count).filter(is_leaderless);
         cures.extend(leaderless.map(|shard| Cure::RecoverShard { shard: Some(shard) }));
         if !self.stopped_members().is_empty() {
@@ -167,7 +167,7 @@ impl World<'_> {
     fn restart_with_fixed_program(&mut self) {
         for at in 0..self.machines.len() {
             let app = &mut self.machines[at].app;
-            let has_failed = app.member().is_some_and(|it| !it.cluster_health.health.failed.is_empty());
+            let has_failed = app.member().is_some_and(|it| !it.cluster_view.health.failed.is_empty());
             let had_bug = app.differs.take().is_some() | app.fails.take().is_some();
             if had_bug || has_failed {
                 self.put_replicas_back(at);

@@ -42,13 +42,13 @@ impl World<'_> {
         for (at, member) in self.members() {
             let replicas =
                 (0..self.cluster.shard_count).map(|shard| describe_replica(&member.registry.replica(shard)));
-            let health = &member.cluster_health.health;
+            let health = &member.cluster_view.health;
             let _ = write!(
                 text,
                 "\n    {at} ({}): {:?}, {}, {:?}, {} moves, {:?}",
                 member.id % 1_000,
                 Vec::from_iter(replicas),
-                member.cluster_health.can_lose_voter,
+                member.cluster_view.can_lose_voter,
                 [&health.leaderless, &health.under_replicated, &health.moving],
                 health.moves_left,
                 health.obstacle

@@ -47,7 +47,7 @@ fn a_replica_that_differs_does_not_outvote_the_last_right_one_after_a_lost_disk_
             }
             world.run_for(20 * SECOND)?;
             check(named(world) == [wrong], || format!("{:?}", world.problems()))?;
-            let leader = world.member(wrong).cluster_health.reports.leader(0).map(|(member, _)| member);
+            let leader = world.member(wrong).cluster_view.reports.leader(0).map(|(member, _)| member);
             check(leader != world.machines[wrong].id, || "the replica that differs leads".into())?;
             world.follow_cures()
         });

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::World;
 use super::run::REPLACE_AFTER;
 use crate::pending::Reply;
-use crate::shards::edits::{Edit, Suspension};
+use crate::shards::control::edits::{Edit, Suspension};
 use crate::sim::Broken;
 use crate::sim::history::check;
 use crate::sim::operator::{POLL, poll};

@@ -47,7 +47,7 @@ fn replicas_leave_small_disks_before_they_are_full() {
 
         // The cluster counts as balanced, and no replica returns.
         world.pause_clients()?;
-        world.run_until(|world| world.members().all(|(_, it)| it.cluster_health.health.moves_left == 0))?;
+        world.run_until(|world| world.members().all(|(_, it)| it.cluster_view.health.moves_left == 0))?;
         let moved = world.counts.deleted_replicas;
         world.run_for(20 * SECOND)?;
         check(world.counts.deleted_replicas == moved, || "the replicas do not rest".into())
@@ -86,7 +86,7 @@ fn three_full_members_are_backed_up_and_new_members_relieve_them() {
         let lives = world.lives();
         fill_all_disks(world)?;
         for shard in 0..SHARDS {
-            let (leader, _) = world.member(0).cluster_health.reports.leader(shard).ok_or("no leader")?;
+            let (leader, _) = world.member(0).cluster_view.reports.leader(shard).ok_or("no leader")?;
             let seen = world.cluster.histories[usize::from(shard)].seen;
             let backup = world.back_up(world.machine_of(leader).ok_or("no machine")?, shard);
             world.run_for(SECOND)?;

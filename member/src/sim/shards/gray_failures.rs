@@ -87,7 +87,7 @@ fn a_shard_whose_leader_is_behind_a_broken_link_is_not_leaderless() {
             world.network.cut_pair(far, home, Cut::Drops, FOR_EVER);
         }
         world.run_for(12 * SECOND)?;
-        let health = &world.member(far).cluster_health.health;
+        let health = &world.member(far).cluster_view.health;
         check(health.leaderless.is_empty() && health.under_replicated.len() < SHARDS.into(), || {
             world.describe()
         })?;
@@ -271,7 +271,7 @@ fn a_move_without_progress_is_reported_and_its_target_is_avoided() {
             |problem: &Problem| matches!(problem, Problem::StalledMove(_, url) if url == "http://f:1");
         world.poll_until(|world| world.problems().iter().any(is_named))?;
         world.run_for(SECOND)?;
-        let obstacle = world.member(0).cluster_health.health.obstacle;
+        let obstacle = world.member(0).cluster_view.health.obstacle;
         check(obstacle == Some(MoveObstacle::Stalled), || format!("the obstacle is {obstacle:?}"))?;
 
         // The shards that move to the new member wait until those moves are given up. The others are repaired at once.
@@ -335,7 +335,7 @@ fn a_member_that_dies_as_a_removal_begins_is_named_and_can_be_removed_too() {
         world.switch_off(1);
         world.cluster.busy_shards = 0;
         world.run_for(35 * SECOND)?;
-        let obstacle = world.member(0).cluster_health.health.obstacle;
+        let obstacle = world.member(0).cluster_view.health.obstacle;
         check(obstacle == Some(MoveObstacle::Silent), || format!("the obstacle is {obstacle:?}"))?;
         world.remove_until_gone(0, 1)?;
         world.run_until(|world| world.machines[2].is_off)?;
@@ -385,7 +385,7 @@ fn a_suspension_holds_for_its_time_although_one_clock_is_wrong() {
 
 fn run_until_zones_say(world: &mut World<'_>, can_lose_zone: bool) -> Result<(), Broken> {
     let agrees = |world: &World<'_>| {
-        world.members().all(|(_, it)| it.cluster_health.health.can_lose_zone == Some(can_lose_zone))
+        world.members().all(|(_, it)| it.cluster_view.health.can_lose_zone == Some(can_lose_zone))
     };
     world.run_until(agrees)
 }
@@ -409,7 +409,7 @@ fn a_missing_zone_is_named_and_its_cure_lets_any_zone_fail_again() {
         }
         run_until_zones_say(world, false)?;
         world.run_until_served()?;
-        let health = &world.member(1).cluster_health.health;
+        let health = &world.member(1).cluster_view.health;
         check(health.zones.len() == 6 && health.obstacle == Some(MoveObstacle::ManySilent), || {
             format!("{health:?}")
         })
@@ -427,7 +427,7 @@ fn a_write_does_not_overtake_the_first_write_of_a_new_client() {
         let mut write = |client| {
             let data = world.next_number().to_le_bytes().to_vec().into();
             world.call_at(1, |calls| {
-                calls.call(0, RelayedCall { data, client, number: 1, app_version: 0 }, false, None)
+                calls.sender().call(0, RelayedCall { data, client, number: 1, app_version: 0 }, false, None)
             })
         };
         let calls = [write(Some(client.0)), write(None)];

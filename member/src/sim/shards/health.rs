@@ -5,7 +5,7 @@ use std::mem;
 use super::run::URLS;
 use super::{Machine, PATIENCE, World};
 use crate::disk::Dir as _;
-use crate::shards::files::is_of_shard;
+use crate::shards::storage::files::is_of_shard;
 use crate::sim::Broken;
 use crate::sim::history::check;
 use crate::sim::operator::POLL;
@@ -59,7 +59,7 @@ impl World<'_> {
         let table = self.cluster.root.table();
         let is_healthy = |machine: &Machine| {
             machine.app.member().is_some_and(|member| {
-                let health = &member.cluster_health.health;
+                let health = &member.cluster_view.health;
                 let lists = [&health.leaderless, &health.under_replicated, &health.failed, &health.moving];
                 let own =
                     table.shards.iter().filter(|row| row.listed().any(|it| it.home == member.id)).count();
@@ -68,9 +68,9 @@ impl World<'_> {
                 lists.iter().all(|it| it.is_empty())
                     && member.start_wait.is_none()
                     && member.awaited == 0
-                    && member.cluster_health.unready.is_none()
+                    && member.cluster_view.unready.is_none()
                     && health.moves_left == 0
-                    && member.cluster_health.can_lose_voter == (count >= 3)
+                    && member.cluster_view.can_lose_voter == (count >= 3)
                     && (health.local.len(), directories()) == (own, own)
             })
         };
@@ -79,7 +79,7 @@ impl World<'_> {
 
     /// How many shards each machine leads.
     pub(super) fn led(&self) -> [u16; URLS.len()] {
-        let led = |machine: &Machine| Some(machine.app.member()?.cluster_health.health.led);
+        let led = |machine: &Machine| Some(machine.app.member()?.cluster_view.health.led);
         std::array::from_fn(|at| self.machines.get(at).and_then(led).unwrap_or(0))
     }
 

@@ -10,7 +10,7 @@ use super::World;
 use super::process::Member;
 use super::threads::Thread;
 use crate::limits::limits;
-use crate::shards::calls::RootGroup as _;
+use crate::shards::root_group::RootGroup as _;
 use crate::sim::Broken;
 use crate::sim::faults::{End, SLOW_SYNC};
 use crate::sim::history::{Step, check};
@@ -86,7 +86,7 @@ impl World<'_> {
         let one = draw(self);
         let other = draw(self);
         let healthy = draw(self);
-        let has_replicas = self.member(one).cluster_health.health.local.contains(&0);
+        let has_replicas = self.member(one).cluster_view.health.local.contains(&0);
         let impairment = match self.random(12) {
             0 | 1 => Impairment::BrokenLink(one, other),
             2 => Impairment::OneWayLink(one, other),
@@ -161,7 +161,7 @@ impl World<'_> {
         let is_settled = |world: &Self| {
             let mut others = world.members().filter(|(at, _)| Some(*at) != impairment.excused());
             followers.iter().all(|at| world.led()[*at] == 0)
-                && others.all(|(_, member)| member.cluster_health.health.leaderless.is_empty())
+                && others.all(|(_, member)| member.cluster_view.health.leaderless.is_empty())
         };
         self.poll_until(|world| is_settled(world) || blames_healthy(world))?;
         let took = self.now - began;
@@ -274,7 +274,7 @@ impl World<'_> {
         for problem in self.problems() {
             self.cure(&problem)?;
         }
-        let failed = self.members().filter(|(_, member)| !member.cluster_health.health.failed.is_empty());
+        let failed = self.members().filter(|(_, member)| !member.cluster_view.health.failed.is_empty());
         for at in Vec::from_iter(failed.map(|(at, _)| at)) {
             self.machines[at].app.fails = None;
             self.end(at, End::Kill);

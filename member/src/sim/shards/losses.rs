@@ -7,9 +7,9 @@ use super::World;
 use super::run::URLS;
 use super::state::ShardList;
 use crate::disk::Dir as _;
-use crate::shards::evidence::OperatorProbe;
-use crate::shards::names::replica_of;
-use crate::shards::set_aside;
+use crate::shards::control::evidence::OperatorProbe;
+use crate::shards::storage::names::replica_of;
+use crate::shards::storage::set_aside;
 use crate::shards::table::Table;
 use crate::sim::Broken;
 use crate::sim::faults::End;
@@ -331,8 +331,7 @@ impl World<'_> {
         for at in 0..self.machines.len() {
             found.extend(self.read_set_aside(at)?);
             let names = set_aside::list(&self.machines[at].dir).map_err(|error| error.to_string())?;
-            let reported =
-                self.machines[at].app.member().map(|member| &member.cluster_health.health.set_aside);
+            let reported = self.machines[at].app.member().map(|member| &member.cluster_view.health.set_aside);
             check(reported.is_none_or(|it| *it == names), || {
                 format!("machine {at} does not report {names:?}")
             })?;

@@ -72,7 +72,7 @@ use super::world::{Handled, SECOND};
 use super::{Broken, SimDir};
 use crate::apply::applier::StateView;
 use crate::disk::Dir as _;
-use crate::shards::files::ROOT;
+use crate::shards::storage::files::ROOT;
 use crate::shards::table::Root;
 use crate::{Failure, ReplicaKey};
 

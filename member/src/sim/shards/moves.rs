@@ -198,7 +198,7 @@ fn any_member_can_be_stopped_during_a_rebalance_when_the_health_says_so() {
         for at in 0..6 {
             world.run_for(SECOND)?;
             world.run_until(|world| {
-                world.machines[at].app.member().is_some_and(|it| it.cluster_health.can_lose_voter)
+                world.machines[at].app.member().is_some_and(|it| it.cluster_view.can_lose_voter)
             })?;
             world.stop(at);
             world.machines[at].is_off = true;
@@ -223,7 +223,7 @@ fn no_write_fails_while_a_cluster_grows_and_shrinks() {
             world.switch_on(at);
         }
         world.run_until_healthy()?;
-        let loads = Vec::from_iter(world.members().map(|(_, it)| it.cluster_health.health.local.len()));
+        let loads = Vec::from_iter(world.members().map(|(_, it)| it.cluster_view.health.local.len()));
         check(loads.iter().all(|load| (2..=3).contains(load)), || {
             format!("the members have {loads:?} replicas")
         })?;
@@ -291,7 +291,7 @@ fn a_relayed_write_does_not_overtake_one_at_a_deposed_leader() {
         world.hold_moves(0)?;
         world.pause_clients()?;
         let leader_of = |world: &World<'_>, at: usize| {
-            world.machines[at].app.member()?.cluster_health.reports.leader(0).map(|(member, _)| member)
+            world.machines[at].app.member()?.cluster_view.reports.leader(0).map(|(member, _)| member)
         };
         let home = leader_of(world, 0).ok_or("no leader")?;
         let at = world.machine_of(home).ok_or("the leader does not run")?;
@@ -423,7 +423,7 @@ fn a_move_whose_snapshot_fails_is_reported() {
         world.run_for(SECOND)?;
         world.suspend_moves(0, 0);
         world.run_until(|world| {
-            world.members().all(|(_, it)| it.cluster_health.health.obstacle == Some(MoveObstacle::NoSnapshot))
+            world.members().all(|(_, it)| it.cluster_view.health.obstacle == Some(MoveObstacle::NoSnapshot))
         })?;
         world.repair()
     });

@@ -13,22 +13,22 @@ use super::{App, World};
 use crate::apply::applier::Applier;
 use crate::disk::Dir as _;
 use crate::error::lock;
-use crate::shards::calls::ShardCalls;
-use crate::shards::disk_tasks::{LogTask, NextCommit};
-use crate::shards::files::{Files, ROOT};
-use crate::shards::health::ClusterHealth;
-use crate::shards::journal::Journal;
-use crate::shards::logs::ShardLogs;
-use crate::shards::own_log::UnopenedReplica;
+use crate::shards::calls::application::ShardCalls;
+use crate::shards::control::supervisor::Supervisor;
+use crate::shards::health::cluster_view::ClusterView;
 use crate::shards::registry::ReplicaRegistry;
-use crate::shards::replica_keys::PublishedKeys;
 use crate::shards::router::{Inboxes, Router, Signal};
 use crate::shards::start::{Opening, StartWait, keep_replicas_of_removed};
-use crate::shards::state_tasks::WorkQueue;
-use crate::shards::supervisor::Supervisor;
+use crate::shards::storage::disk_tasks::{LogTask, NextCommit};
+use crate::shards::storage::files::{Files, ROOT};
+use crate::shards::storage::journal::Journal;
+use crate::shards::storage::logs::ShardLogs;
+use crate::shards::storage::own_log::UnopenedReplica;
+use crate::shards::storage::replica_keys::PublishedKeys;
 use crate::shards::table::{Root, Table};
-use crate::shards::traffic::WorkerInput;
-use crate::shards::worker::Worker;
+use crate::shards::worker::state_tasks::WorkQueue;
+use crate::shards::worker::traffic::WorkerInput;
+use crate::shards::worker::turns::Worker;
 use crate::sim::faults::{End, Ending};
 use crate::sim::history::{List, check};
 use crate::sim::process::volume_bytes;
@@ -58,7 +58,7 @@ pub(super) struct Member {
 
     /// `None` once the supervisor has ended a stop.
     pub(super) supervisor: Option<Supervisor<ShardList>>,
-    pub(super) cluster_health: ClusterHealth,
+    pub(super) cluster_view: ClusterView,
     /// Set until `Shards::open` would return.
     pub(super) start_wait: Option<StartWait>,
     /// The number of replicas for which a start would wait now.
@@ -254,15 +254,23 @@ impl World<'_> {
         let registry = router.registry();
         let worker =
             |number| Worker::new(router.config(), id, Arc::clone(registry), router.shards_of(number), now);
-        let supervisor =
-            Supervisor::new(Arc::clone(router), process.root.clone(), identity, holdings, PathBuf::new());
+        let calls = Arc::new(ShardCalls::new(Arc::clone(router), process.root.clone()));
+        let submitter = Arc::clone(calls.submitter());
+        let supervisor = Supervisor::new(
+            Arc::clone(router),
+            process.root.clone(),
+            submitter,
+            identity,
+            holdings,
+            PathBuf::new(),
+        );
         process.member = Some(Member {
             id,
-            calls: Arc::new(ShardCalls::new(Arc::clone(router), process.root.clone())),
+            calls,
             registry: Arc::clone(registry),
             due: BTreeSet::new(),
             supervisor: Some(supervisor),
-            cluster_health: router.health(),
+            cluster_view: router.health(),
             start_wait: Some(StartWait::default()),
             awaited: 1,
             workers: (0..router.worker_count()).map(worker).map(WorkerThread::new).collect(),
@@ -332,8 +340,10 @@ impl World<'_> {
         let machine = &mut self.machines[at];
         let keeps_unsynced = ending.keeps_unsynced && !machine.dir.disk.has_failed();
         let app = &mut machine.app;
-        if let Some(Process { router, queues, root, member, .. }) = app.process.take() {
-            router.submitter().close();
+        if let Some(Process { queues, root, member, .. }) = app.process.take() {
+            if let Some(member) = &member {
+                member.calls.submitter().close();
+            }
             let states = member.map(|member| member.states).unwrap_or_default();
             for (kept, mut state) in app.states.iter_mut().zip(states) {
                 kept.survive(state.list().filter(|_| keeps_unsynced).map(mem::take));

@@ -14,7 +14,7 @@ const SPREAD: Shape = Shape { machines: 3, initial: 3, replicas: 3, zones: 3 };
 
 impl World<'_> {
     fn is_ready(&self, at: usize) -> bool {
-        self.machines[at].app.member().is_some_and(|member| member.cluster_health.unready.is_none())
+        self.machines[at].app.member().is_some_and(|member| member.cluster_view.unready.is_none())
     }
 
     /// The last entry that each replica of this member has applied.

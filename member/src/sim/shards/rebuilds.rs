@@ -3,8 +3,8 @@
 use super::{PATIENCE, World};
 use crate::Pending;
 use crate::disk::Dir as _;
-use crate::shards::files::is_of_shard;
-use crate::shards::names::replica_of;
+use crate::shards::storage::files::is_of_shard;
+use crate::shards::storage::names::replica_of;
 use crate::sim::Broken;
 use crate::sim::faults::End;
 use crate::sim::history::{List, check};

@@ -7,8 +7,8 @@ use super::moves::{assert_needs, assert_passes};
 use super::run::{Shape, URLS};
 use super::threads::Thread;
 use crate::rules::Rule;
-use crate::shards::evidence::OperatorProbe;
-use crate::shards::set_aside;
+use crate::shards::control::evidence::OperatorProbe;
+use crate::shards::storage::set_aside;
 use crate::sim::Broken;
 use crate::sim::faults::End;
 use crate::sim::history::check;
@@ -281,7 +281,7 @@ fn writes_that_the_survivor_had_not_synced_are_set_aside() {
     assert_passes(Shape::SPREAD, |world| {
         let (mut homes, others) = hold_placement(world)?;
         world.pause_clients()?;
-        let (leader, _) = world.member(others[0]).cluster_health.reports.leader(0).ok_or("no leader")?;
+        let (leader, _) = world.member(others[0]).cluster_view.reports.leader(0).ok_or("no leader")?;
         homes.sort_by_key(|at| world.machines[*at].id == Some(leader));
         let [one, other, survivor] = homes;
         world.machines[survivor].app.hangs_until.insert(Thread::Journal, FOR_EVER);
@@ -373,7 +373,7 @@ fn a_second_recovery_goes_on_from_a_replica_that_the_first_has_retired() {
         world.switch_off(first);
         let (asked, _) = world.members().next().ok_or("no member")?;
         world.run_until(|world| {
-            world.members().all(|(_, it)| it.cluster_health.health.obstacle == Some(MoveObstacle::Recovering))
+            world.members().all(|(_, it)| it.cluster_view.health.obstacle == Some(MoveObstacle::Recovering))
         })?;
         let recovered = world.recover(asked, 0)?.map_err(|error| error.to_string())?;
         check(recovered.url != URLS[first], || format!("{recovered:?}"))?;

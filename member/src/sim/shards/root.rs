@@ -11,7 +11,7 @@ use crate::error::lock;
 use crate::group::ports::Input;
 use crate::group::view::View;
 use crate::pending::{Calls, Reply};
-use crate::shards::calls::RootGroup;
+use crate::shards::root_group::RootGroup;
 use crate::shards::table::{Root, Row, Table};
 use crate::sim::Broken;
 use crate::sim::history::check;

@@ -6,7 +6,7 @@ use super::moves::assert_needs;
 use super::run::Shape;
 use crate::disk::Dir as _;
 use crate::rules::Rule;
-use crate::shards::set_aside::replica_in;
+use crate::shards::storage::set_aside::replica_in;
 use crate::sim::Broken;
 use crate::sim::faults::End;
 use crate::sim::history::check;

@@ -16,13 +16,14 @@ use crate::wire::command::SUBMIT_NUMBERS;
 #[ignore = "long"]
 fn a_repetition_gets_its_answer_at_a_replica_that_has_begun_with_a_snapshot() {
     assert_needs(&[Rule::AnswersAreInSnapshot], Shape::EVERYWHERE, |world| {
-        let client = world.call_until_answered(|world| world.call_at(0, |calls| calls.new_client()))?;
+        let client =
+            world.call_until_answered(|world| world.call_at(0, |calls| calls.sender().new_client()))?;
         let client = client.map_err(|error| error.to_string())?;
         let data = world.next_number().to_le_bytes().to_vec();
         let write_at = |world: &mut World<'_>, at| {
             world.call_until_answered(|world| {
                 world.call_at(at, |calls| {
-                    calls.write_once(0, client, SUBMIT_NUMBERS.start, data.clone().into())
+                    calls.sender().write_once(0, client, SUBMIT_NUMBERS.start, data.clone().into())
                 })
             })
         };
@@ -78,7 +79,7 @@ fn submit_and_kill(world: &mut World<'_>, caller: usize, round: u64) -> Result<(
         world.submit(caller, 0);
     }
     world.run_for(round * 500)?;
-    let leader = world.member(caller).cluster_health.reports.leader(0).map(|(member, _)| member);
+    let leader = world.member(caller).cluster_view.reports.leader(0).map(|(member, _)| member);
     if let Some(at) = leader.and_then(|member| world.machine_of(member)).filter(|at| *at != caller) {
         world.end(at, End::Kill);
     }

@@ -15,19 +15,19 @@ use crate::error::{catching, lock};
 use crate::group::ports::Input;
 use crate::group::reads::Reader;
 use crate::limits::limits;
-use crate::shards::calls::RootGroup as _;
-use crate::shards::disk_tasks::{LogTask, tick_logs};
-use crate::shards::dispatch::dispatch;
-use crate::shards::health::awaited;
-use crate::shards::journal::generation_bytes;
-use crate::shards::logs::{LogReport, ShardLogs};
-use crate::shards::own_log::UnopenedReplica;
+use crate::shards::control::supervisor::Supervisor;
+use crate::shards::health::cluster_view::awaited;
+use crate::shards::root_group::RootGroup as _;
 use crate::shards::router::Signal;
 use crate::shards::start::Awaited;
-use crate::shards::state_tasks::open_state;
-use crate::shards::supervisor::Supervisor;
-use crate::shards::traffic::{ShardEvent, WorkerInput};
-use crate::shards::worker::Worker;
+use crate::shards::storage::disk_tasks::{LogTask, tick_logs};
+use crate::shards::storage::journal::generation_bytes;
+use crate::shards::storage::logs::{LogReport, ShardLogs};
+use crate::shards::storage::own_log::UnopenedReplica;
+use crate::shards::worker::dispatch::dispatch;
+use crate::shards::worker::state_tasks::open_state;
+use crate::shards::worker::traffic::{ShardEvent, WorkerInput};
+use crate::shards::worker::turns::Worker;
 use crate::sim::history::{History, List, Step, check};
 use crate::sim::threads::{GroupThread, fix_election_timeout};
 use crate::sim::world::{Event, Handled, MS, SECOND, mix};
@@ -150,7 +150,7 @@ impl World<'_> {
         let Some(mut supervisor) = self.member(at).supervisor.take() else { return Ok(()) };
         self.supervise(at, &mut supervisor)?;
         let health = self.router(at).health();
-        self.member(at).cluster_health = health;
+        self.member(at).cluster_view = health;
         if supervisor.is_done(self.elapsed()) {
             supervisor.finish(None);
             self.process(at).mail.closed = true;
@@ -250,7 +250,7 @@ impl World<'_> {
         }
         let outputs = worker.outputs();
         self.counts.relayed +=
-            outputs.relays.iter().map(|batch| batch.request.calls.len() as u64).sum::<u64>();
+            outputs.relays.iter().map(|(_, request)| request.calls.len() as u64).sum::<u64>();
         let mut ports = Ports::of_worker(self, at, number);
         let result = dispatch(outputs, &router, &mut ports);
         ports.finish().map(|()| result)

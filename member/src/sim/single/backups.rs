@@ -7,7 +7,7 @@ use crate::cluster::gap::Origin;
 use crate::cluster::open::{self, Start};
 use crate::cluster::recover::recover_in;
 use crate::limits::PROTOCOL;
-use crate::shards::restore::restore_in;
+use crate::shards::storage::restore::restore_in;
 use crate::sim::faults::End;
 use crate::sim::history::{List, check};
 use crate::sim::world::{EPOCH, MS};

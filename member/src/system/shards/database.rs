@@ -1,4 +1,4 @@
-//! Opens a [`SharedDatabase`], and deletes the rows that the [keys](crate::shards::replica_keys) call garbage.
+//! Opens a [`SharedDatabase`], and deletes the rows that the [keys](crate::shards::storage::replica_keys) call garbage.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, TryLockError};
 
 use crate::disk::Dir as _;
-use crate::shards::replica_keys::ReplicaKeys;
-use crate::shards::set_aside::replica_in;
+use crate::shards::storage::replica_keys::ReplicaKeys;
+use crate::shards::storage::set_aside::replica_in;
 use crate::system::directory::Directory;
 use crate::{Failure, ReplicaKey, Sharded, SharedDatabase};
 

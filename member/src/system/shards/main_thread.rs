@@ -14,14 +14,15 @@ use super::disk_threads::{LogThread, start_journal};
 use super::raft_thread::RaftThread;
 use super::runtime::Runtime;
 use crate::error::catching;
+use crate::group::submitter::Submitter;
 use crate::group::time::Now;
-use crate::shards::disk_tasks::LogTask;
-use crate::shards::files::Files;
+use crate::shards::control::supervisor::{Supervisor, SupervisorPorts};
+use crate::shards::health::unreliable_links::LinkCounters;
+use crate::shards::health::witness::Connectivity;
 use crate::shards::router::Signal;
-use crate::shards::supervisor::{Supervisor, SupervisorPorts};
+use crate::shards::storage::disk_tasks::LogTask;
+use crate::shards::storage::files::Files;
 use crate::shards::table::Root;
-use crate::shards::unreliable_links::LinkCounters;
-use crate::shards::witness::Connectivity;
 use crate::system::backup_files::BackupFiles;
 use crate::system::directory::Directory;
 use crate::system::host::spawn;
@@ -34,6 +35,7 @@ pub(super) struct MainThread<S: Sharded> {
     pub(super) dir: Directory,
     pub(super) runtime: Arc<Runtime<S>>,
     pub(super) root: Running<Root>,
+    pub(super) submitter: Arc<Submitter>,
     pub(super) appliers: Arc<Appliers<S>>,
     pub(super) signals: Receiver<Signal>,
 }
@@ -45,6 +47,7 @@ impl<S: Sharded> MainThread<S> {
         let mut supervisor = Supervisor::new(
             Arc::clone(router),
             Arc::new(self.root.without_thread()),
+            Arc::clone(&self.submitter),
             self.root.identity().clone(),
             mem::take(&mut files.holdings),
             self.dir.path().to_owned(),

@@ -12,11 +12,11 @@ use raftring::{Group, Message, RequestError, StreamKind, Transport};
 use super::appliers::Appliers;
 use super::runtime::Runtime;
 use crate::apply::work::Work;
-use crate::shards::disk_tasks::{LogTask, NextCommit};
-use crate::shards::dispatch::{WorkerPorts, dispatch};
-use crate::shards::journal::ShardRecord;
-use crate::shards::traffic::{ShardEvent, WorkerInput};
-use crate::shards::worker::Worker;
+use crate::shards::storage::disk_tasks::{LogTask, NextCommit};
+use crate::shards::storage::journal::ShardRecord;
+use crate::shards::worker::dispatch::{WorkerPorts, dispatch};
+use crate::shards::worker::traffic::{ShardEvent, WorkerInput};
+use crate::shards::worker::turns::Worker;
 use crate::{Failure, Sharded};
 
 /// After this many turns in a row that each take longer than a tick, the thread warns that it is overloaded.

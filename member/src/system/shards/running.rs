@@ -15,11 +15,12 @@ use crate::error::{catching, lock};
 use crate::group::ports::Input;
 use crate::group::view::View;
 use crate::pending::{ANSWERS_FOR, Reply};
-use crate::shards::calls::{RootGroup, ShardCalls};
-use crate::shards::files::{self, ROOT, root_config};
+use crate::shards::calls::application::ShardCalls;
+use crate::shards::root_group::RootGroup;
 use crate::shards::start::{Awaited, Opening, StartWait, keep_replicas_of_removed};
+use crate::shards::storage::files::{self, ROOT, root_config};
 use crate::shards::table::Root;
-use crate::shards::traffic::WorkerInput;
+use crate::shards::worker::traffic::WorkerInput;
 use crate::system::directory::Directory;
 use crate::system::host::spawn;
 use crate::system::memory::Budget;
@@ -88,11 +89,12 @@ impl<S: Sharded> RunningShards<S> {
         };
         let appliers = Appliers::new(&runtime.router, root.transport().clone(), states, opening.keys(), cpus);
         let end = Arc::clone(&running.end);
-        let address = running.calls.address();
+        let address = running.calls.sender().address();
+        let submitter = Arc::clone(running.calls.submitter());
         let own = root.identity().id;
         let thread = spawn("raft-table", move || {
             ANSWERS_FOR.set(address);
-            let main_thread = MainThread { dir: dir.clone(), runtime, root, appliers, signals };
+            let main_thread = MainThread { dir: dir.clone(), runtime, root, submitter, appliers, signals };
             let result = catching(|| main_thread.run(opening.into_files()));
             let result = result.and_then(|()| Ok(dir.check_log()?));
             if matches!(result, Err(Failure::Removed)) {
@@ -128,7 +130,7 @@ impl<S: Sharded> RunningShards<S> {
             )? {
                 Awaited::Nothing => return Ok(()),
                 Awaited::Replicas(reason) => control.report(StartProgress::Joining(reason)),
-                Awaited::Health => {}
+                Awaited::NodeHealth => {}
             }
             thread::sleep(POLL);
         }
@@ -182,7 +184,7 @@ impl<S: Sharded> RunningShards<S> {
     }
 
     pub(crate) fn ended(&self) -> Pending<(), Failure> {
-        lock(&self.end).wait().answered_by(self.calls.address(), || Failure::WouldDeadlock)
+        lock(&self.end).wait().answered_by(self.calls.sender().address(), || Failure::WouldDeadlock)
     }
 }
 

@@ -13,7 +13,7 @@ use crate::group::time::Now;
 use crate::group::view::View;
 use crate::shards::registry::ReplicaRegistry;
 use crate::shards::router::{Inboxes, Respond, Router, Signal};
-use crate::shards::traffic::{ShardEvent, WorkerInput};
+use crate::shards::worker::traffic::{ShardEvent, WorkerInput};
 use crate::system::host::wall_clock;
 use crate::system::shared::ShardHooks;
 use crate::system::snapshots::{CheckedSink, Sinks};

@@ -1,0 +1,92 @@
+//! The calls with which an operator changes which replicas [differ](super::sources): the result of a check, and the choice of a
+//! replica.
+//!
+//! Each call writes the row even if that seems to change nothing. A replica may remember a verdict that a planner of release 0.5.0
+//! has dropped.
+
+use super::context::{Context, Step};
+use super::sources::Sources;
+use crate::Refusal;
+use crate::apply::checks::Verdict;
+use crate::shards::table::Row;
+
+/// One call that stores the result of a check.
+pub(crate) struct Judgment {
+    shard: u16,
+    verdict: Verdict,
+    /// The version of the table at the first step.
+    first_version: Option<u64>,
+}
+
+/// One call that makes the replica at a member the only source of its shard.
+pub(crate) struct Choice {
+    shard: u16,
+    member: u64,
+    first_version: Option<u64>,
+}
+
+impl Judgment {
+    pub(crate) const fn new(shard: u16, verdict: Verdict) -> Self {
+        Self { shard, verdict, first_version: None }
+    }
+
+    pub(super) fn step(&mut self, context: &Context<'_>) -> Step {
+        let Some(sources) = context.sources(self.shard) else { return Step::RetryLater(Refusal::Changing) };
+        let first_version = *self.first_version.get_or_insert(context.table.version);
+        let mut verdict = self.verdict.clone();
+        sources.suspect_copies(&mut verdict);
+        let mut row = sources.row.clone();
+        row.judge(&verdict, context.table.version + 1);
+        step_toward(row, sources, first_version, context)
+    }
+}
+
+impl Choice {
+    pub(crate) const fn new(shard: u16, member: u64) -> Self {
+        Self { shard, member, first_version: None }
+    }
+
+    pub(super) fn step(&mut self, context: &Context<'_>, is_settled: bool) -> Step {
+        let Some(sources) = context.sources(self.shard) else {
+            return Step::Refused(Refusal::NothingToRebuild);
+        };
+        let first_version = *self.first_version.get_or_insert(context.table.version);
+        match self.chosen_row(sources, context) {
+            Ok(row) => step_toward(row, sources, first_version, context),
+            Err(refusal) => Step::refuse_if(is_settled, refusal),
+        }
+    }
+
+    /// Returns the row for the next table, in which all other replicas that have a state differ.
+    pub(super) fn chosen_row(&self, sources: Sources<'_>, context: &Context<'_>) -> Result<Row, Refusal> {
+        let Context { table, root, reports, .. } = context;
+        if let Some((outdated, _)) = reports.iter().find(|(_, report)| !report.follows_verdicts) {
+            return Err(Refusal::Outdated(root.membership.url_of(outdated).to_owned()));
+        }
+        let at_member = sources.row.replicas.iter().find(|it| it.home == self.member);
+        let chosen = *at_member.filter(|it| !sources.is_empty(**it)).ok_or(Refusal::NothingToRebuild)?;
+        if !reports.hears(self.member) {
+            return Err(Refusal::ReplicaIsDown(root.membership.url_of(self.member).to_owned()));
+        }
+        if let Some(failure) = reports.failure_of(self.shard, chosen) {
+            return Err(Refusal::ShardFailed(failure.cause.clone()));
+        }
+        if !sources.keeps_up(chosen) {
+            return Err(Refusal::ReplicaIsBehind(root.membership.url_of(self.member).to_owned()));
+        }
+        let others = sources.row.listed().filter(|it| **it != chosen && !sources.is_empty(**it));
+        let different = Vec::from_iter(others.map(|it| it.id));
+        let mut row = sources.row.clone();
+        row.different.retain(|it| different.contains(&it.replica));
+        row.judge(&Verdict { different, ..Verdict::default() }, table.version + 1);
+        Ok(row)
+    }
+}
+
+/// Proposes this row, until a verdict that is later than the call names the same replicas.
+fn step_toward(row: Row, sources: Sources<'_>, first_version: u64, context: &Context<'_>) -> Step {
+    if sources.row.judged_at > first_version && sources.row.different == row.different {
+        return Step::Done;
+    }
+    Step::propose(context.table, |table| table.shards[usize::from(sources.shard)] = row)
+}

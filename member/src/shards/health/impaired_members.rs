@@ -1,0 +1,90 @@
+//! Finds the members that run, and that should get no new replicas or must lose theirs.
+
+use std::collections::BTreeSet;
+
+use super::links::BrokenLinks;
+use super::member_reports::MemberReports;
+use super::move_progress::StalledMoves;
+use crate::group::impairment::slow_among;
+use crate::rules::Rule;
+use crate::shards::table::Table;
+
+/// One broken link makes no member impaired, because each of its ends can still follow the leaders at the other members.
+const BROKEN_LINKS_MIN: usize = 2;
+
+pub(super) fn slow(reports: &MemberReports) -> Vec<u64> {
+    slow_among(reports.iter().filter_map(|(member, report)| Some((member, report.delay()?))).collect())
+}
+
+/// The members that are slow, whose state machine hangs, or that have broken links to at least half of the others. They get a new
+/// replica only in a repair, and only if no other member can take it.
+pub(crate) fn impaired(reports: &MemberReports, links: &BrokenLinks) -> BTreeSet<u64> {
+    if !Rule::ImpairedMemberIsAvoided.holds() {
+        return BTreeSet::new();
+    }
+    let mut members = BTreeSet::from_iter(slow(reports));
+    let broken_min = BROKEN_LINKS_MIN.max(reports.iter().count() / 2);
+    for (member, report) in reports.iter() {
+        if report.is_state_hung || links.count_at(member) >= broken_min {
+            members.insert(member);
+        }
+    }
+    members
+}
+
+/// The members that are of no more use than dead ones: their disk hangs, or they are impaired and fail to keep a replica up to date.
+/// They become absent if that lasts for `replace_after`.
+pub(crate) fn failing(
+    table: &Table,
+    reports: &MemberReports,
+    impaired: &BTreeSet<u64>,
+    stalled: &StalledMoves,
+) -> BTreeSet<u64> {
+    if !Rule::FailingMemberIsReplaced.holds() {
+        return BTreeSet::new();
+    }
+    let hung = reports.iter().filter(|(_, report)| report.is_disk_hung).map(|(member, _)| member);
+    let fails = |member: &u64| stalled.avoided.contains(member) || has_lagging_voter(table, reports, *member);
+    hung.chain(impaired.iter().copied().filter(fails)).collect()
+}
+
+/// Only the shards whose majority keeps up count. A write that hangs at all replicas is the fault of no member.
+fn has_lagging_voter(table: &Table, reports: &MemberReports, member: u64) -> bool {
+    table.shards.iter().zip(0..).any(|(row, shard)| {
+        let Some(leader) = reports.leader_report(shard).filter(|it| it.has_majority()) else { return false };
+        let mut replicas = row.replicas.iter().filter(|replica| replica.home == member);
+        replicas.any(|replica| leader.voters.contains(&replica.id) && !leader.ready.contains(&replica.id))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::shards::table::Row;
+    use crate::shards::test_support::reports;
+    use crate::wire::report::{LeaderReport, MemberReport};
+
+    /// One shard has a replica at each of three members, and its leader at the first. The state machine of the third hangs.
+    fn failing_with(ready: &[usize]) -> Vec<u64> {
+        let mut row = Row::default();
+        let voters = Vec::from_iter((1..=3).map(|member| row.add(member)));
+        let table = Table { shards: vec![row], ..Table::default() };
+        let ready = ready.iter().map(|member| voters[member - 1]).collect();
+        let leader = LeaderReport { voters, ready, ..LeaderReport::default() };
+        let reports = reports([
+            MemberReport { led: vec![leader], ..MemberReport::default() },
+            MemberReport::default(),
+            MemberReport { is_state_hung: true, ..MemberReport::default() },
+        ]);
+        let impaired = impaired(&reports, &BrokenLinks::default());
+        assert_eq!(impaired, BTreeSet::from([3]));
+        Vec::from_iter(failing(&table, &reports, &impaired, &StalledMoves::default()))
+    }
+
+    #[test]
+    fn an_impaired_member_fails_only_if_it_lags_behind_a_majority() {
+        assert_eq!(failing_with(&[1, 2]), [3]);
+        assert_eq!(failing_with(&[1, 2, 3]), [0_u64; 0]);
+        assert_eq!(failing_with(&[1]), [0_u64; 0]);
+    }
+}

@@ -1,0 +1,125 @@
+//! Finds the broken links between members that run, from the lists in which each member reports whom it hears.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use super::member_reports::MemberReports;
+use crate::MEMBERS_MAX;
+use crate::rules::Rule;
+use crate::wire::membership::Membership;
+use crate::wire::report::ReportedShardHealth;
+
+/// No more links than this are tracked. A member that is cut off from all others but one has fewer.
+const LINKS_MAX: usize = MEMBERS_MAX;
+
+/// The ids of two members, the lower one first.
+pub(super) type Link = (u64, u64);
+
+#[derive(Default)]
+pub(crate) struct BrokenLinks {
+    /// Since when each link has seemed broken.
+    suspects: BTreeMap<Link, Duration>,
+    /// The links that have seemed broken for long enough.
+    confirmed: Vec<Link>,
+}
+
+impl BrokenLinks {
+    /// A link counts as broken after `patience`, because the members notice a start or a death at different times.
+    pub(crate) fn review(
+        &mut self,
+        reports: &MemberReports,
+        root: &Membership,
+        patience: Duration,
+        now: Duration,
+    ) {
+        let is_running = |member: &u64| reports.hears(*member) || reports.is_heard_by_other(*member);
+        let running = Vec::from_iter(root.voters().filter(is_running));
+        let mut links = BTreeSet::new();
+        for (listener, report) in
+            reports.iter().filter(|(id, report)| root.is_voter(*id) && !report.heard.is_empty())
+        {
+            for &unheard in running.iter().filter(|member| report.heard.binary_search(member).is_err()) {
+                links.insert((listener.min(unheard), listener.max(unheard)));
+            }
+        }
+        let since = |link| (link, self.suspects.get(&link).copied().unwrap_or(now));
+        self.suspects = links.into_iter().take(LINKS_MAX).map(since).collect();
+        self.confirmed = self
+            .suspects
+            .iter()
+            .filter(|(_, since)| now >= **since + patience)
+            .map(|(link, _)| *link)
+            .collect();
+    }
+
+    pub(super) fn all(&self) -> &[Link] {
+        &self.confirmed
+    }
+
+    pub(super) fn count_at(&self, member: u64) -> usize {
+        self.confirmed.iter().filter(|(one, other)| *one == member || *other == member).count()
+    }
+
+    /// If the member `own` is at a broken link, returns the health from a member that hears more, preferably the root group's leader.
+    pub(super) fn better_summary<'a>(
+        &self,
+        own: u64,
+        root_leader: u64,
+        reports: &'a MemberReports,
+    ) -> Option<&'a ReportedShardHealth> {
+        if self.count_at(own) == 0 || !Rule::CutOffMemberAsksOthers.holds() {
+            return None;
+        }
+        let heard_here = reports.iter().count();
+        let better =
+            reports.iter().filter(|(_, report)| report.heard.len() > heard_here && report.summary.is_some());
+        let (_, best) = better.max_by_key(|(member, report)| (report.heard.len(), *member == root_leader))?;
+        best.summary.as_ref()
+    }
+}
+
+/// The number of voters that the member `own` does not hear, or that do not hear it. A member that is down counts at all others.
+pub(crate) fn count_unreachable(own: u64, reports: &MemberReports, root: &Membership) -> u8 {
+    let hears = |listener: u64, speaker: u64| {
+        reports.of(listener).is_some_and(|it| it.heard.is_empty() || it.heard.binary_search(&speaker).is_ok())
+    };
+    let is_reachable = |member: &u64| hears(*member, own) && hears(own, *member);
+    root.voters().filter(|member| *member != own && !is_reachable(member)).count() as u8
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::shards::test_support::{members, reports};
+    use crate::wire::report::MemberReport;
+
+    const PATIENCE: Duration = Duration::from_secs(1);
+
+    fn hearing(heard: &[u64]) -> MemberReport {
+        MemberReport { heard: heard.to_vec(), ..MemberReport::default() }
+    }
+
+    fn broken(reports: &MemberReports, time: Duration) -> Vec<Link> {
+        let mut links = BrokenLinks::default();
+        links.review(reports, &members(4), PATIENCE, Duration::ZERO);
+        links.review(reports, &members(4), PATIENCE, time);
+        links.confirmed
+    }
+
+    #[test]
+    fn a_link_is_broken_if_its_other_end_is_heard_elsewhere() {
+        // Member 3 is behind the link, and member 4 is down.
+        let at_first = reports([hearing(&[1, 2]), hearing(&[1, 2, 3])]);
+        assert_eq!(broken(&at_first, PATIENCE / 2), []);
+        assert_eq!(broken(&at_first, PATIENCE), [(1, 3)]);
+        assert_eq!(count_unreachable(1, &at_first, &members(4)), 2);
+    }
+
+    #[test]
+    fn a_link_that_fails_in_one_direction_counts_at_both_ends() {
+        let all = [1, 2, 3, 4];
+        let heard = reports([hearing(&all), hearing(&[2, 3, 4]), hearing(&all), hearing(&[])]);
+        assert_eq!(broken(&heard, PATIENCE), [(1, 2)]);
+        assert_eq!([1, 3].map(|own| count_unreachable(own, &heard, &members(4))), [1, 0]);
+    }
+}

@@ -1,0 +1,29 @@
+//! What the members report to each other, and what each one concludes from those reports. The coordinator calls these modules at
+//! each tick.
+//!
+//! | module | job |
+//! |---|---|
+//! | [`reporter`] | makes this member's report |
+//! | [`witness`] | adds for how long this member has not heard the others |
+//! | [`unreliable_links`] | finds the members whose reports arrive although other connections fail |
+//! | [`member_reports`] | keeps the last report of each member |
+//! | [`links`] | finds the broken links |
+//! | [`impaired_members`], [`silence`] | find the members that get no replicas, and those that lose theirs |
+//! | [`move_progress`] | finds the replica moves that make no progress |
+//! | [`cluster_clock`] | finds the time on which the members agree, and the wrong clocks |
+//! | [`zones`] | finds out whether the cluster would survive the loss of a zone |
+//! | [`readiness`] | finds out whether this member's replicas are ready |
+//! | [`cluster_view`] | sums all that up for `Status`, with the list of problems |
+
+pub(crate) mod cluster_clock;
+pub(crate) mod cluster_view;
+pub(crate) mod impaired_members;
+pub(crate) mod links;
+pub(crate) mod member_reports;
+pub(crate) mod move_progress;
+pub(crate) mod readiness;
+pub(crate) mod reporter;
+pub(crate) mod silence;
+pub(crate) mod unreliable_links;
+pub(crate) mod witness;
+mod zones;

@@ -1,0 +1,550 @@
+//! The own logs of all shards, and the recycling of the [journal](super::journal). One thread runs this.
+//! No single write waits for that thread, but if it falls far behind, the [budget](super::budget) stops all shards from taking entries.
+//!
+//! A record is durable as soon as the journal has it. The journal can reuse a segment only when no replica needs a record in it:
+//!
+//! 1. [`ShardLogs::add_commit`] takes each commit of the journal, in order, and adds its records to the in-memory
+//!    [backlog](super::backlog) of each replica's [`OwnLog`]. A backlog remembers the oldest commit that it still needs. Its age
+//!    is the number of bytes that the journal has written since that commit, in [generations](generation_bytes).
+//! 2. When a backlog is 1 to 2 generations old, `announce_flushes` sends [`LogReport::FlushIsNear`] to the node, which takes a
+//!    checkpoint if that is cheaper than a flush. The age depends on the shard's number, so that the checkpoints are staggered.
+//! 3. Every checkpoint arrives in [`ShardLogs::serve`] as a truncation, which drops the entries that it covers
+//!    from the backlog, unless a follower needs them. The dropped entries are never written a second time. The
+//!    backlog keeps at least its last hard state.
+//! 4. After each half generation, `recycle_journal` flushes every backlog that is 2.5 generations old to its own log, whatever
+//!    the state machine does. So an idle or stuck shard cannot pin the journal, which stays within about three generations.
+//! 5. `write_manifest` then advances the index in the journal's manifest to just before the oldest commit that any backlog needs.
+//!    Only when that manifest is durable are the older segments [renamed for reuse](crate::wal::segments), or deleted if
+//!    there are enough spare ones.
+//!
+//! At every start, [`files::open`](super::files::open) replays the commits after the manifest's index into the own logs.
+//!
+//! Neither a flush nor that replay can be refused, so the disk space for flushing all backlogs is reserved: no snapshot may take
+//! it, and the shards accept no entries unless it is free.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::{io, mem};
+
+use raftring::raftpb::Message;
+
+use super::damaged_log::{self, DamagedLog};
+use super::journal::{
+    AdoptedKey, Commit, CommitPosition, Journal, JournalBase, Replicas, ShardRecord, generation_bytes,
+};
+use super::names::{STATE, directory_name, inside, replica_of};
+use super::own_log::{OwnLog, ReplayedRecords, UnopenedReplica};
+use super::part::Part;
+use super::replica_keys::PublishedKeys;
+use super::set_aside;
+use crate::Failure;
+use crate::disk::Dir;
+use crate::rules::Rule;
+use crate::shards::registry::ReplicaRegistry;
+use crate::shards::table::{RecoveryRecord, Table};
+use crate::snapshot::base::MemberBase;
+use crate::snapshot::checkpoint::{Checkpoint, SnapshotMeta};
+use crate::snapshot::snapshot_file;
+use crate::wal::manifest;
+use crate::wal::segments::{Done, Job, Keep, Segments};
+
+/// How many times in a generation the ages of the backlogs are reviewed. The shards form as many groups, whose flushes are
+/// announced one review apart.
+const REVIEWS_PER_GENERATION: u64 = 8;
+
+/// At each tick, this many shards are checked for lost files.
+const FILE_CHECKS_PER_TICK: usize = 32;
+
+/// What a node asks of its own log.
+pub(crate) enum LogRequest {
+    Job(Job<MemberBase>),
+    /// Reads the head of the snapshot file that has arrived with this MsgSnap.
+    Examine(Box<Message>),
+}
+
+/// What an own log reports to its node.
+pub(crate) enum LogReport {
+    Done(Done),
+    /// The MsgSnap and the checkpoint in its file, or `None` if the file cannot be read. Only the message has
+    /// the term and the members.
+    Examined(Option<Box<(Message, Checkpoint)>>),
+    /// The backlog will soon be flushed, unless a checkpoint covers it first.
+    FlushIsNear,
+    /// The snapshot file of the checkpoint at this index is gone.
+    SnapshotIsLost(u64),
+    /// The files are damaged or gone, so the replica must stop.
+    Damaged(Failure),
+    /// The replica is gone, and no further report follows.
+    Deleted,
+}
+
+/// Delivers a report to the node of a shard.
+pub(crate) type Notify<'a> = &'a mut dyn FnMut(u16, LogReport);
+
+pub(crate) struct ShardLogs<D: Dir> {
+    dir: D,
+    log_bytes: u64,
+    journal: Arc<Segments<D, JournalBase>>,
+    /// The id of this member, or 0 until it has created a replica.
+    member: u64,
+    logs: BTreeMap<u16, OwnLog<D>>,
+    /// The replicas that are listed too, but have no usable own log.
+    damaged: BTreeMap<u16, DamagedLog<D>>,
+    /// For each shard, the id of the last replica that was deleted here.
+    deleted: BTreeMap<u32, u64>,
+    adopted: Vec<AdoptedKey>,
+    keys: PublishedKeys,
+    /// The directories of deleted replicas that have not been removed or renamed yet.
+    stale_directories: Vec<String>,
+    /// True if the registry's list of the replicas that are set aside may be out of date.
+    must_list_set_aside: bool,
+    /// The restored part of a backup, until its replicas have been created.
+    part: Option<Part>,
+    /// The last commit whose records were added to the backlogs.
+    last_commit: CommitPosition,
+    /// The index in the journal's manifest. A start would not replay the commits up to it.
+    recycled_index: u64,
+    /// The journal's written bytes at the last review of the backlogs, and at the last recycling.
+    reviewed_at: u64,
+    recycled_at: u64,
+    /// The shard with which the next check for lost files begins.
+    next_file_check: u16,
+    /// The disk space for flushing all backlogs. A commit only raises it, and each review and each tick count it again.
+    reserved_bytes: u64,
+}
+
+impl<D: Dir> ShardLogs<D> {
+    /// Takes over after the replay, when the own logs have all records of the journal. Removes the directories whose
+    /// creation a crash has interrupted. The first tick removes those whose deletion it has interrupted.
+    pub(super) fn new(
+        dir: &D,
+        log_bytes: u64,
+        journal: &Journal<D>,
+        Replicas { member, deleted, adopted, .. }: Replicas,
+        logs: BTreeMap<u16, OwnLog<D>>,
+        damaged: BTreeMap<u16, DamagedLog<D>>,
+        part: Option<Part>,
+    ) -> Result<Self, Failure> {
+        let is_deleted = |(shard, id): (u16, u64)| deleted.get(&shard.into()).is_some_and(|last| id <= *last);
+        let mut stale_directories = dir.names()?;
+        stale_directories.retain(|name| replica_of(name).is_some_and(is_deleted));
+        let last_commit = journal.last_commit();
+        let mut shard_logs = Self {
+            dir: dir.clone(),
+            log_bytes,
+            journal: journal.segments(),
+            member,
+            logs,
+            damaged,
+            deleted,
+            adopted,
+            keys: PublishedKeys::default(),
+            stale_directories,
+            must_list_set_aside: true,
+            part,
+            last_commit,
+            recycled_index: last_commit.index,
+            reviewed_at: last_commit.written_bytes,
+            recycled_at: last_commit.written_bytes,
+            next_file_check: 0,
+            reserved_bytes: 0,
+        };
+        shard_logs.remove_unlisted_replicas()?;
+        shard_logs.write_manifest()?;
+        shard_logs.remove_unfiled_records()?;
+        Ok(shard_logs)
+    }
+
+    /// Removes the replicas whose creation a crash has interrupted. They have never run, and the table may have
+    /// dropped them since.
+    fn remove_unlisted_replicas(&self) -> io::Result<()> {
+        for name in self.dir.names()? {
+            let Some((shard, id)) = replica_of(&name) else { continue };
+            if self.has_replica(shard, id) || self.part.as_ref().is_some_and(|part| part.has(shard, id)) {
+                continue;
+            }
+            let replica = self.dir.child(&name);
+            if !replica.has(STATE)?
+                && !set_aside::is_kept(&replica)?
+                && Rule::UnlistedReplicaIsRemoved.holds()
+            {
+                self.dir.remove_child(&name)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn has_replica(&self, shard: u16, id: u64) -> bool {
+        self.replica_of(shard) == Some(id)
+    }
+
+    fn replica_of(&self, shard: u16) -> Option<u64> {
+        self.logs
+            .get(&shard)
+            .map(OwnLog::replica)
+            .or_else(|| self.damaged.get(&shard).map(DamagedLog::replica))
+    }
+
+    fn remove_unfiled_records(&self) -> Result<(), Failure> {
+        let is_damaged = |shard, id| self.damaged.get(&shard).is_some_and(|log| log.replica() == id);
+        damaged_log::remove_unused(&self.dir, is_damaged)
+    }
+
+    /// Stops using the files of a replica, and tells its worker.
+    fn give_up(&mut self, shard: u16, failure: Failure, notify: Notify<'_>) {
+        let log = self.logs.remove(&shard).expect("only an own log is found damaged");
+        notify(shard, LogReport::Damaged(inside(&directory_name(shard, log.replica()), failure)));
+        self.damaged.insert(shard, DamagedLog::new(&self.dir, shard, log.into_unfiled(shard)));
+    }
+
+    /// Creates replicas, and lists them in the journal's manifest before they can run. `member` is the id of this member.
+    pub(crate) fn create(
+        &mut self,
+        member: u64,
+        bases: Vec<(u16, MemberBase)>,
+    ) -> Result<Vec<UnopenedReplica<D>>, Failure> {
+        let mut created = Vec::new();
+        for (shard, base) in bases {
+            assert!(self.replica_of(shard).is_none(), "shard {shard} has a replica here");
+            let dir = self.dir.create_child(&directory_name(shard, base.identity.id))?;
+            let (log, unopened) = match self.part.as_ref().filter(|part| part.has(shard, base.identity.id)) {
+                Some(part) => {
+                    let mark = part.create_log(&dir, self.log_bytes, base)?;
+                    OwnLog::open(shard, dir, self.log_bytes, mark, ReplayedRecords::default())?
+                }
+                None => OwnLog::create(shard, dir, self.log_bytes, base)?,
+            };
+            self.logs.insert(shard, log);
+            created.push(unopened);
+        }
+        // The directories of the replicas must be durable before the manifest lists them.
+        if Rule::ReplicaDirectoryIsSynced.holds() {
+            self.dir.sync()?;
+        }
+        self.member = member;
+        self.write_manifest()?;
+        Ok(created)
+    }
+
+    /// Deletes a closed replica. Its directory is kept if it was rebuilt, or if a recovery has gone on without some of its entries.
+    pub(crate) fn delete(&mut self, shard: u16, table: &Table, notify: Notify<'_>) -> Result<(), Failure> {
+        let replica = self.replica_of(shard).expect("only a replica that was created is closed");
+        if let Some(recovery) = table.row(shard).and_then(|row| row.retiring_recovery(replica)) {
+            self.complete_directory(shard)?;
+            // A log that cannot be read may have any entries.
+            let last_entry = self.logs.get(&shard).and_then(OwnLog::read_last_entry);
+            let is_covered = last_entry.is_some_and(|entry| recovery.covers(entry));
+            // A survivor that differs may have the same entries, and still not the right state.
+            let is_in_doubt = table.row(shard).is_some_and(|row| row.differs(recovery.survivor.id));
+            if (!is_covered || is_in_doubt) && Rule::LaterReplicaIsSetAside.holds() {
+                self.mark_set_aside(shard, Some(recovery))?;
+            }
+        } else if table.is_rebuilt(shard, replica)
+            && Rule::RebuiltReplicaIsKept.holds()
+            && self.complete_directory(shard)?
+        {
+            set_aside::mark_replaced(self.dir_of(shard))?;
+        }
+        self.release(&[shard])?;
+        notify(shard, LogReport::Deleted);
+        Ok(())
+    }
+
+    /// Flushes the backlog of a replica whose directory is to be kept. Returns false if there is no directory.
+    fn complete_directory(&mut self, shard: u16) -> Result<bool, Failure> {
+        let replica = self.replica_of(shard).expect("only a replica that was created is kept");
+        let has_directory = self.dir.has(&directory_name(shard, replica))?;
+        if let Some(log) = self.logs.get_mut(&shard).filter(|_| has_directory) {
+            log.flush()?;
+        }
+        Ok(has_directory)
+    }
+
+    /// Marks the directory of a replica that may have the only copy of a write. A missing directory is created: it takes the
+    /// journal's records for the replica, keeps its rows, and protects the real directory if that is put back.
+    fn mark_set_aside(&self, shard: u16, recovery: Option<&RecoveryRecord>) -> Result<(), Failure> {
+        let replica = self.replica_of(shard).expect("only a replica that was created is kept");
+        let name = directory_name(shard, replica);
+        if !self.dir.has(&name)? {
+            self.dir.create_child(&name)?;
+            self.dir.sync()?;
+        }
+        if let Some(log) = self.damaged.get(&shard) {
+            log.copy_records()?;
+        }
+        Ok(set_aside::mark(self.dir_of(shard), recovery)?)
+    }
+
+    /// Sets all replicas aside. This is for a member that was removed, and so cannot learn what has become of its shards.
+    pub(super) fn set_all_aside(mut self) -> Result<(), Failure> {
+        let shards = Vec::from_iter(self.logs.keys().chain(self.damaged.keys()).copied());
+        for &shard in &shards {
+            self.complete_directory(shard)?;
+            self.mark_set_aside(shard, None)?;
+        }
+        self.release(&shards)
+    }
+
+    /// Gives up the replicas of these shards. The manifest is written first, because a start refuses a listed
+    /// replica that is incomplete.
+    fn release(&mut self, shards: &[u16]) -> Result<(), Failure> {
+        let has_damaged = shards.iter().any(|shard| self.damaged.contains_key(shard));
+        for &shard in shards {
+            let replica = self.replica_of(shard).expect("only a replica that was created is closed");
+            self.logs.remove(&shard);
+            self.damaged.remove(&shard);
+            self.deleted.insert(shard.into(), replica);
+            self.stale_directories.push(directory_name(shard, replica));
+        }
+        self.write_manifest()?;
+        self.remove_stale_directories();
+        if has_damaged { self.remove_unfiled_records() } else { Ok(()) }
+    }
+
+    /// Removes the file that lists the restored part, and the restored shards that the table has given to another member.
+    pub(crate) fn forget_part(&mut self) -> Result<(), Failure> {
+        let Some(part) = self.part.take() else { return Ok(()) };
+        part.remove(&self.dir, |shard, id| self.has_replica(shard, id))
+    }
+
+    /// A removal fails while a snapshot is still being received into the directory. The next tick retries it.
+    fn remove_stale_directories(&mut self) {
+        for name in mem::take(&mut self.stale_directories) {
+            if self.remove_directory(&name).is_err() && self.dir.has(&name).unwrap_or(true) {
+                self.stale_directories.push(name);
+            }
+        }
+    }
+
+    /// Removes the directory of a deleted replica, or renames it if it is marked to be kept.
+    fn remove_directory(&mut self, name: &str) -> io::Result<()> {
+        set_aside::mark_if_returned(&self.dir, name)?;
+        let Some(kept_name) = set_aside::kept_name(&self.dir.child(name), name)? else {
+            return self.dir.remove_child(name);
+        };
+        self.must_list_set_aside = true;
+        self.dir.rename(name, &kept_name)?;
+        self.dir.sync()
+    }
+
+    /// Publishes the replicas that are set aside. This is repeated while there are any, because an operator may
+    /// delete them at any time.
+    fn list_set_aside(&mut self, registry: &ReplicaRegistry) {
+        if self.must_list_set_aside
+            && let Ok(names) = set_aside::list(&self.dir)
+        {
+            self.must_list_set_aside = !names.is_empty();
+            registry.publish_set_aside(names);
+        }
+    }
+
+    pub(crate) fn keys(&self) -> PublishedKeys {
+        self.keys.clone()
+    }
+
+    pub(crate) fn dir_of(&self, shard: u16) -> &D {
+        self.logs.get(&shard).map_or_else(|| self.damaged[&shard].dir(), OwnLog::dir)
+    }
+
+    /// Adds the records of the journal's next commit to the backlogs. Announces flushes and recycles the
+    /// journal when that is due.
+    pub(crate) fn add_commit(
+        &mut self,
+        Commit { position, records }: Commit,
+        registry: &ReplicaRegistry,
+        notify: Notify<'_>,
+    ) -> Result<(), Failure> {
+        assert_eq!(position.index, self.last_commit.index + 1, "the journal's commits arrive out of order");
+        registry.disk().note_dequeued(records.iter().map(ShardRecord::bytes).sum());
+        self.last_commit = position;
+        for record in records {
+            // The record's replica may have been deleted since, and the shard may have a new replica here.
+            let shard = record.shard as u16;
+            if !self.has_replica(shard, record.replica) {
+                continue;
+            }
+            if let Some(damaged) = self.damaged.get_mut(&shard) {
+                damaged.add(record);
+                continue;
+            }
+            let log = self.log(shard);
+            let former_bytes = log.backlog().flush_bytes();
+            log.add(position, record)?;
+            self.reserved_bytes += log.backlog().flush_bytes().saturating_sub(former_bytes);
+        }
+        self.publish_free_bytes(registry);
+
+        let generation = generation_bytes(self.log_bytes);
+        if position.written_bytes >= self.reviewed_at + generation / REVIEWS_PER_GENERATION {
+            self.reviewed_at = position.written_bytes;
+            self.count_reserved_bytes();
+            self.announce_flushes(generation, notify);
+        }
+        if position.written_bytes >= self.recycled_at + generation / 2 {
+            self.recycled_at = position.written_bytes;
+            self.recycle_journal(generation, notify)?;
+        }
+        Ok(())
+    }
+
+    /// Gives the nodes with an old backlog the chance to take a checkpoint before the flush.
+    fn announce_flushes(&mut self, generation: u64, notify: Notify<'_>) {
+        for (&shard, log) in &mut self.logs {
+            let stagger = u64::from(shard) % REVIEWS_PER_GENERATION * (generation / REVIEWS_PER_GENERATION);
+            if backlog_age(log, self.last_commit) >= generation + stagger && log.announce_flush() {
+                notify(shard, LogReport::FlushIsNear);
+            }
+        }
+    }
+
+    /// Flushes the backlogs that are 2.5 generations old, and then releases the segments that no backlog needs.
+    fn recycle_journal(&mut self, generation: u64, notify: Notify<'_>) -> Result<(), Failure> {
+        let mut lost = Vec::new();
+        for (&shard, log) in &mut self.logs {
+            if backlog_age(log, self.last_commit) >= 5 * generation / 2 && Rule::OldRecordsAreFlushed.holds()
+            {
+                match log.flush() {
+                    Err(_) if is_missing(log) => lost.push(shard),
+                    flushed => flushed?,
+                }
+            }
+        }
+        for shard in lost {
+            self.give_up(shard, missing(), notify);
+        }
+        self.write_manifest()
+    }
+
+    /// Runs a request of a shard's node, and reports the result to that node.
+    pub(crate) fn serve(
+        &mut self,
+        shard: u16,
+        request: LogRequest,
+        registry: &ReplicaRegistry,
+        notify: Notify<'_>,
+    ) -> Result<(), Failure> {
+        if self.damaged.contains_key(&shard) {
+            return Ok(());
+        }
+        let log = self.log(shard);
+        match request {
+            LogRequest::Job(job) => match log.run(job, registry.count()) {
+                Ok(done) => notify(shard, LogReport::Done(done)),
+                Err(failure @ Failure::Damaged(_)) => self.give_up(shard, failure, notify),
+                Err(_) if is_missing(log) => self.give_up(shard, missing(), notify),
+                Err(failure) => return Err(failure),
+            },
+            LogRequest::Examine(message) => {
+                let snapshot = SnapshotMeta { index: message.snapshot_index(), ..SnapshotMeta::default() };
+                let examined = match snapshot_file::checkpoint(log.dir(), snapshot) {
+                    Ok(checkpoint) => Some(Box::new((*message, checkpoint))),
+                    Err(failure @ Failure::Format(_)) => return Err(failure),
+                    // The leader will send the snapshot again.
+                    Err(_) => None,
+                };
+                notify(shard, LogReport::Examined(examined));
+            }
+        }
+        Ok(())
+    }
+
+    /// Does the periodic work. That includes measuring the disk for the nodes, which must not block on it.
+    pub(crate) fn tick(&mut self, registry: &ReplicaRegistry, notify: Notify<'_>) -> Result<(), Failure> {
+        self.remove_stale_directories();
+        self.list_set_aside(registry);
+        self.count_reserved_bytes();
+        self.publish_free_bytes(registry);
+        if registry.disk().is_full() {
+            // The journal stands still, so the backlogs do not age. Only checkpoints can release their reserved space.
+            for (&shard, log) in &mut self.logs {
+                if log.backlog().first_index().is_some() && log.announce_flush() {
+                    notify(shard, LogReport::FlushIsNear);
+                }
+            }
+        }
+        let own_bytes: u64 = self.logs.values().map(OwnLog::bytes).sum();
+        registry.publish_log_bytes(own_bytes + self.journal.usage().kept);
+        self.check_files(registry, notify);
+        Ok(())
+    }
+
+    /// A replica writes to its directory only now and then, so it could acknowledge writes long after that was deleted.
+    fn check_files(&mut self, registry: &ReplicaRegistry, notify: Notify<'_>) {
+        let mut unchecked = self.logs.range(self.next_file_check..);
+        let mut lost = Vec::new();
+        for (&shard, log) in unchecked.by_ref().take(FILE_CHECKS_PER_TICK) {
+            if is_missing(log) && Rule::DeletedReplicaIsNoticed.holds() {
+                // A replica that is being opened or closed belongs to another thread.
+                let info = registry.replica(shard);
+                lost.extend((info.view().is_some() || info.has_failed()).then_some(shard));
+                continue;
+            }
+            if let Some(index) = log.lost_snapshot() {
+                notify(shard, LogReport::SnapshotIsLost(index));
+            }
+        }
+        self.next_file_check = unchecked.next().map_or(0, |(shard, _)| *shard);
+        for shard in lost {
+            self.give_up(shard, missing(), notify);
+        }
+    }
+
+    fn count_reserved_bytes(&mut self) {
+        self.reserved_bytes = self.logs.values().map(|log| log.backlog().flush_bytes()).sum();
+    }
+
+    /// Reserves the space for the backlogs, and publishes how much of the disk is free beyond that.
+    fn publish_free_bytes(&self, registry: &ReplicaRegistry) {
+        self.dir.reserve_bytes(if Rule::BacklogKeepsItsRoom.holds() { self.reserved_bytes } else { 0 });
+        registry.disk().publish_free_bytes(self.dir.free_bytes().unwrap_or(u64::MAX));
+    }
+
+    fn log(&mut self, shard: u16) -> &mut OwnLog<D> {
+        self.logs.get_mut(&shard).expect("only a replica that was created runs")
+    }
+
+    /// Replaces the journal's manifest: lists the replicas, and releases the commits that no backlog needs.
+    fn write_manifest(&mut self) -> Result<(), Failure> {
+        let oldest_commits = self.logs.values().filter_map(|log| log.backlog().oldest_commit());
+        let index = match oldest_commits.map(|commit| commit.index).min() {
+            Some(first_needed) if Rule::JournalIsRecycledLast.holds() => first_needed - 1,
+            _ => self.last_commit.index,
+        };
+        assert!(index >= self.recycled_index, "a backlog needs commit {}, which is recycled", index + 1);
+        assert!(index <= self.last_commit.index, "commit {index} is recycled before the backlogs have it");
+        self.recycled_index = index;
+        let mut marks =
+            BTreeMap::from_iter(self.logs.iter().map(|(shard, log)| (u32::from(*shard), log.mark())));
+        for (shard, log) in &mut self.damaged {
+            log.save(&self.dir)?;
+            marks.insert(u32::from(*shard), log.mark());
+        }
+        let replicas = Replicas {
+            member: self.member,
+            marks,
+            deleted: self.deleted.clone(),
+            adopted: self.adopted.clone(),
+        };
+        let keep_nothing = Keep { from: u64::MAX, bytes_min: 0, bytes_max: 0 };
+        let base = JournalBase { index, replicas: replicas.clone() };
+        self.journal.run(Job::Truncate(Box::new(base), keep_nothing))?;
+        self.keys.publish(replicas);
+        Ok(())
+    }
+}
+
+fn is_missing<D: Dir>(log: &OwnLog<D>) -> bool {
+    matches!(log.dir().has(manifest::NAME), Ok(false))
+}
+
+fn missing() -> Failure {
+    Failure::Damaged(format!("{} is missing", manifest::NAME))
+}
+
+/// The bytes that the journal has written since the oldest commit that the backlog needs, or 0 for an empty backlog.
+fn backlog_age<D: Dir>(log: &OwnLog<D>, last_commit: CommitPosition) -> u64 {
+    log.backlog().oldest_commit().map_or(0, |oldest| last_commit.written_bytes - oldest.written_bytes)
+}
+
+#[cfg(test)]
+mod tests;
