@@ -30,14 +30,14 @@ use crate::survey::Survey;
 
 pub(crate) const NO_CUT: &str = "This is no consistent cut across shards: the backup may have a write to one shard, and lack an earlier write to another.";
 
-/// The size of a chunk. After a failure it is divided by 8, down to the least, so that a slow link gets one through in time.
+/// The size of a chunk. After a failure it is divided by 8, down to the minimum, so that a slow link gets one through in time.
 const CHUNK_BYTES_MAX: usize = 4 << 20;
 const CHUNK_BYTES_MIN: usize = 64 << 10;
 
-/// Between two requests for a shard that waits for the download of another. A member closes an operation after a minute without one.
+/// The pause between two requests for a shard that waits for the download of another. A member closes an operation after a minute without one.
 const KEEP_OPEN_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Dropping it deletes the file, and frees the snapshots at the members.
+/// Dropping this value deletes the file, and frees the snapshots at the members.
 struct Unfinished {
     file: NamedTempFile,
     operations: [Option<Operation>; WORKERS],
@@ -49,7 +49,7 @@ struct Target<'a> {
     /// The name for messages.
     given: &'a Path,
     file: &'a File,
-    /// The end of the last whole download. `None` while a download runs.
+    /// The end of the last whole download. It is `None` while a download runs.
     end: Mutex<Option<u64>>,
     is_free: Condvar,
 }
@@ -58,7 +58,7 @@ struct Target<'a> {
 struct Fetched {
     /// The number of downloads from each member, by its URL.
     sources: BTreeMap<String, u16>,
-    /// With shards, the highest one.
+    /// With shards, this is the highest index.
     index: u64,
     bytes: u64,
     is_different: bool,
@@ -74,7 +74,7 @@ pub(crate) fn save(
     let failed = |error: io::Error| Exit::Failed.because(error).at(given.display());
     let destination = Destination::new(given)?;
     let directory = destination.directory();
-    // Before a member takes a snapshot for nothing.
+    // This check comes first, so that no member takes a snapshot for nothing.
     partial::remove_abandoned(directory);
     let unfinished = DroppedAtSignal::new(|| {
         Ok(Unfinished { file: partial::create(directory)?, operations: Default::default() })
@@ -291,7 +291,7 @@ impl Target<'_> {
     }
 }
 
-/// It is drawn only if standard error is a terminal.
+/// The progress bar is drawn only if standard error is a terminal.
 pub(crate) fn progress(what: &'static str, bytes: u64) -> ProgressBar {
     let style = ProgressStyle::with_template(
         "{msg} {wide_bar} {bytes} of {total_bytes}, {bytes_per_sec}, {eta} left",

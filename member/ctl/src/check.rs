@@ -52,7 +52,7 @@ struct Replica {
     is_copy: bool,
 }
 
-/// A digest, with the URL of its member and the index at which that has met the check.
+/// A digest, with the URL of its member and the index at which that member has applied the check.
 struct Found {
     url: String,
     index: u64,
@@ -60,7 +60,7 @@ struct Found {
     replica: Replica,
 }
 
-/// A member that has responded, and the address at which it has.
+/// A member that has responded, and the address at which it has responded.
 type Responder<'a> = (&'a String, &'a Report);
 
 pub(crate) fn run(client: &Client, out: &Output, lists: &[String]) -> Result<(), Problem> {
@@ -123,7 +123,7 @@ fn new_id() -> u64 {
     RandomState::new().hash_one(())
 }
 
-/// A shard that cannot be checked does not keep the others from it.
+/// A shard that cannot be checked does not keep the others from being checked.
 fn check_shards(client: &Client, survey: &Survey, shards: &[u16]) -> Result<Vec<Verdict>, Problem> {
     let sources = Sources::new(client, survey)?;
     let verdicts = Mutex::new(BTreeMap::new());
@@ -254,7 +254,7 @@ fn store(
         let order = if differs(url) { "mark-different" } else { "mark-equal" };
         call(client, survey.find(url)?, &json!({"call": order, "shard": shard, "index": index})).map(drop)
     };
-    // One member that misses its part does not keep the others from theirs.
+    // One member that misses its part does not keep the others from storing theirs.
     Vec::from_iter(changes.iter().map(mark)).into_iter().collect()
 }
 

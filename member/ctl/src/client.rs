@@ -21,10 +21,10 @@ pub(crate) const NEEDS_CERTIFICATE: &str = "https needs --cert, --key and --cace
 
 #[derive(Clone)]
 pub(crate) struct Client {
-    /// In the user's order, each once.
+    /// The endpoints are in the user's order, and each is listed once.
     pub(crate) endpoints: Vec<String>,
     pub(crate) token: Option<String>,
-    /// They have no token.
+    /// These options have no token.
     pub(crate) options: GetOptions,
     cores: Cores,
 }
@@ -32,7 +32,7 @@ pub(crate) struct Client {
 /// A request has no response.
 pub(crate) struct NoResponse {
     pub(crate) problem: Problem,
-    /// Otherwise the member has surely not seen it.
+    /// If this is false, the member has surely not seen the request.
     pub(crate) may_have_arrived: bool,
 }
 
@@ -58,7 +58,7 @@ impl Client {
         Ok(Self { endpoints, token: token(settings)?, options, cores })
     }
 
-    /// Posts if there is a body.
+    /// Sends a POST if there is a body, and otherwise a GET.
     pub(crate) fn request(
         &self,
         options: &GetOptions,

@@ -31,7 +31,7 @@ pub(crate) struct Contents<'a> {
     pub(crate) count: u16,
     /// The shards that are saved, in order.
     pub(crate) shards: &'a [u16],
-    /// True if any of it is from a replica that differs from the others.
+    /// True if any part of the backup is from a replica that differs from the others.
     pub(crate) is_different: bool,
 }
 

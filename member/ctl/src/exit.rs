@@ -22,7 +22,7 @@ pub(crate) enum Exit {
 #[derive(Clone, Debug)]
 pub(crate) struct Problem {
     pub(crate) exit: Exit,
-    /// It is escaped when it is printed.
+    /// The message is escaped when it is printed.
     pub(crate) message: String,
     /// The member has refused plain HTTP, and this command has a certificate with which it can try https.
     pub(crate) may_try_https: bool,
@@ -35,7 +35,7 @@ impl Exit {
 }
 
 impl Problem {
-    /// Names the member or the file that it is about.
+    /// Names the member or the file that the problem is about.
     pub(crate) fn at(self, place: impl Display) -> Self {
         self.exit.because(format!("{place}: {}", self.message))
     }

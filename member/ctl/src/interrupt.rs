@@ -12,7 +12,7 @@ pub(crate) fn survive_file_size_limit() {
     let _ = signal_hook::flag::register(SIGXFSZ, Arc::default());
 }
 
-/// A value that is dropped before the process dies of a signal. That waits while the value is locked.
+/// A value that is dropped before the process dies of a signal. The signal waits while the value is locked.
 pub(crate) struct DroppedAtSignal<T>(Arc<Mutex<Option<T>>>);
 
 impl<T: Send + 'static> DroppedAtSignal<T> {
@@ -36,7 +36,7 @@ impl<T: Send + 'static> DroppedAtSignal<T> {
 }
 
 impl<T> DroppedAtSignal<T> {
-    /// It is `Some` unless the caller has taken it.
+    /// The value is `Some` unless the caller has taken it.
     pub(crate) fn lock(&self) -> MutexGuard<'_, Option<T>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }

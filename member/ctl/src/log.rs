@@ -12,7 +12,7 @@ use serde_json::json;
 use crate::exit::{Exit, Problem};
 use crate::output::{Output, date, escape, json_text, note, written};
 
-/// Without `--full`, a line has so many bytes of a write.
+/// Without `--full`, a line has at most this many bytes of a write.
 const SHOWN_BYTES: usize = 120;
 
 /// Returns the subdirectory with the replica of a shard. After a crash an earlier replica may still be there, with a lower id.

@@ -224,7 +224,7 @@ fn describe_whole(name: &str, directory: &Path, urls: &[String], index: u64) -> 
 pub(crate) fn compare(out: &Output, directories: &[PathBuf]) -> Result<(), Problem> {
     let (mut listed, mut rows, mut all) = (Vec::new(), Vec::new(), Vec::new());
     for directory in directories {
-        // It may have the latest writes, so only the operator can decide to do without it.
+        // This directory may have the latest writes, so only the operator can decide to do without it.
         let found = inspect(directory).map_err(|failure| match failure {
             Failure::Layout(_) => cannot_recover(directory, failure),
             _ => Problem::of_file(directory, failure)

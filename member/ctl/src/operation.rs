@@ -17,28 +17,28 @@ use crate::exit::{Exit, Problem};
 use crate::output::note;
 use crate::survey::Survey;
 
-/// A member holds a request for up to half of this while the call runs.
+/// A member holds a request for up to half of this time while the call runs.
 const POLL_TIME: Duration = Duration::from_secs(1);
 
-/// Requests are repeated for so long after the last response.
+/// Requests are repeated for this time after the last response.
 pub(crate) const RETRY_TIME: Duration = Duration::from_secs(20);
 
-/// The attempts to close an operation at an overloaded member.
+/// The most attempts to close an operation at an overloaded member.
 const CLOSES_MAX: usize = 5;
 
 /// A call that takes longer gets a line on standard error.
 const NOTE_AFTER: Duration = Duration::from_secs(10);
 
-/// It is closed when it or a clone is dropped.
+/// An operation is closed when this value or a clone is dropped.
 #[derive(Clone)]
 pub(crate) struct Operation {
     client: Client,
-    /// They have the token, if the member needs it.
+    /// These options have the token, if the member needs it.
     options: GetOptions,
     address: String,
     path: String,
     cluster: Option<String>,
-    /// That of the member, unless the address is not its own and so may lead to any member.
+    /// The `start` of the member, unless the address is not its own and so may lead to any member.
     start: Option<String>,
     cluster_kind: ClusterKind,
     is_open: Arc<AtomicBool>,
@@ -56,10 +56,10 @@ pub(crate) struct Outcome {
     full: bool,
     pub(crate) index: u64,
     pub(crate) bytes: u64,
-    /// After a recovery: the member whose replica goes on, and the term of its entry at `index`.
+    /// After a recovery, this is the member whose replica goes on, and the term of its entry at `index`.
     pub(crate) url: String,
     pub(crate) term: u64,
-    /// After a check: the digest at `index`, in hexadecimal.
+    /// After a check, this is the digest at `index`, in hexadecimal.
     pub(crate) digest: Option<String>,
     /// The id of the replica with that digest. Release 0.5.0 sends none.
     pub(crate) replica: Option<u64>,
@@ -72,7 +72,7 @@ pub(crate) struct Outcome {
 /// An operation has not succeeded.
 pub(crate) struct Setback {
     pub(crate) problem: Problem,
-    /// It surely had no effect, and the cause may lie with this member.
+    /// The operation has surely had no effect, and the cause may lie with this member.
     pub(crate) try_another: bool,
     /// The member has too many open operations. This one may be run again.
     pub(crate) is_full: bool,
@@ -147,7 +147,7 @@ pub(crate) fn in_order<'a>(
 }
 
 impl Operation {
-    /// Sends nothing yet. Fails if the member would not accept it.
+    /// Sends nothing yet. Fails if the member would not accept the order.
     pub(crate) fn new(client: &Client, address: &str, report: &Report) -> Result<Self, Problem> {
         if report.is_old() {
             return Err(Exit::Refused.because(
@@ -245,7 +245,7 @@ impl Operation {
         self.client.request(&options, &self.address, &path, None)
     }
 
-    /// Keeps the member from closing it as abandoned. A later request shows whether that has succeeded.
+    /// Keeps the member from closing the operation as abandoned. A later request shows whether that has succeeded.
     pub(crate) fn keep_open(&self) {
         let _ = self.request("", None);
     }
@@ -257,9 +257,9 @@ impl Operation {
 
 impl Drop for Operation {
     fn drop(&mut self) {
-        // It counts as open meanwhile, so that a signal does not end the process before the member has the request.
+        // The operation counts as open meanwhile, so that a signal does not end the process before the member has the request.
         if self.is_open.load(Relaxed) {
-            // Otherwise the member closes it after a minute.
+            // Otherwise the member closes the operation after a minute.
             for _ in 0..CLOSES_MAX {
                 let response = self.request("/close", Some(""));
                 if !response.as_ref().is_ok_and(is_overloaded) {

@@ -32,12 +32,12 @@ impl Output {
         written(writeln!(io::stdout(), "{text}"))
     }
 
-    /// The same for lines that are not escaped yet.
+    /// Prints `json`, or else `lines`, which it escapes first.
     pub(crate) fn say(&self, json: &Value, lines: &[&str]) -> Result<(), Problem> {
         self.result(json, &Vec::from_iter(lines.iter().map(escape)))
     }
 
-    /// The same after a change. An error is only noted, because the exit code must say that the change was made.
+    /// Prints the result of a change. An error is only noted, because the exit code must say that the change was made.
     pub(crate) fn report_done(&self, json: &Value, lines: &[&str]) {
         if let Err(Problem { message, .. }) = self.say(json, lines) {
             note(&format!("raftring-ctl: the result was not printed, but the exit code is valid: {message}"));
@@ -87,7 +87,7 @@ pub(crate) fn escape(text: impl AsRef<[u8]>) -> String {
     escaped
 }
 
-/// One line of ASCII. JSON itself would leave some control characters as they are.
+/// Returns the value as one line of ASCII. JSON itself would leave some control characters as they are.
 pub(crate) fn json_text(json: &Value) -> String {
     let mut text = String::new();
     for unit in json.to_string().encode_utf16() {
@@ -114,7 +114,7 @@ pub(crate) fn table<const N: usize>(headings: [&str; N], rows: &[[String; N]]) -
     lines.iter().map(|line| line.trim_end().to_owned()).collect()
 }
 
-/// RFC 3339 in UTC, to the microsecond.
+/// Returns the time as in RFC 3339, in UTC and to the microsecond.
 pub(crate) fn date(time: SystemTime) -> String {
     Timestamp::try_from(time).map_or_else(|_| "invalid".to_owned(), |time| format!("{time:.6}"))
 }

@@ -9,7 +9,7 @@ use raftring_member::{Failure, InspectedBackup, MEMBERS_MAX, inspect_backup_part
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Part {
-    /// From 0. Users count from 1.
+    /// This number counts from 0, and users count from 1.
     place: usize,
     members: usize,
 }
@@ -21,7 +21,7 @@ impl Part {
         Self { place: sorted.iter().filter(|other| **other < url).count(), members: sorted.len() }
     }
 
-    /// Its shards, in a cluster with so many.
+    /// The part's shards, in a cluster with this many shards.
     pub(crate) fn shards(self, count: u16) -> Vec<u16> {
         (0..count).skip(self.place).step_by(self.members).collect()
     }

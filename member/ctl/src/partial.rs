@@ -16,7 +16,7 @@ const ATTEMPTS_MAX: usize = 8;
 pub(crate) fn create(directory: &Path) -> io::Result<NamedTempFile> {
     for _ in 0..ATTEMPTS_MAX {
         let file = tempfile::Builder::new().prefix(PREFIX).suffix(SUFFIX).tempfile_in(directory)?;
-        // On a file system without locks, no run removes it either.
+        // On a file system without locks, no run removes the file either.
         let _ = flock(&file, FlockOperation::LockExclusive);
         if fs::exists(file.path())? {
             return Ok(file);

@@ -68,7 +68,7 @@ pub(crate) fn run(
     if !lost.is_empty() {
         orders.send(json!({"call": "declare-lost", "urls": lost}))?;
         note(&format!("removed for good: {}", lost.join(", ")));
-        // Otherwise each further survey would wait for them.
+        // Otherwise each further survey would wait for those members.
         orders
             .survey
             .answers
@@ -80,7 +80,7 @@ pub(crate) fn run(
             [] => json!({"call": "recover-shard", "shard": shard}),
             urls => json!({"call": "recover-without", "shard": shard, "urls": urls}),
         });
-        // At once, so that an interruption does not hide what was done.
+        // The line is printed at once, so that an interruption does not hide what was done.
         note(&match &result {
             Ok(Outcome { url, index, term, .. }) => {
                 format!("shard {shard} goes on from its replica at {url}, after entry {index} of term {term}")
@@ -130,7 +130,7 @@ fn check_releases(survey: &Survey) -> Result<(), Problem> {
     }
 }
 
-/// Returns the members that `--lost` names. They are fenced only if one of the shards may need that.
+/// Returns the members that `--lost` names. They are declared lost only if one of the shards may need that.
 fn read_lost(survey: &Survey, lists: &[String], shards: &[u16]) -> Result<Vec<String>, Problem> {
     let members = Vec::from_iter(survey.members());
     let mut lost = BTreeSet::new();
@@ -215,7 +215,7 @@ fn warn_of_loss(survey: &Survey, shards: &[u16], lost: &[String]) {
 fn report_recoveries(
     out: &Output,
     shards: &[u16],
-    fenced: &[String],
+    declared_lost: &[String],
     results: &[Result<Outcome, Problem>],
 ) -> Result<(), Problem> {
     let mut recovered = Vec::new();
@@ -237,10 +237,10 @@ fn report_recoveries(
         lines.push("Next: `remove` the lost members that `status` still lists, and `wait --can-lose-voter`.");
         lines.push("Keep their data directories, which may have the only copy of the last writes.");
     }
-    out.report_done(&json!({"recovered": recovered, "failed": failed, "lost": fenced}), &lines);
+    out.report_done(&json!({"recovered": recovered, "failed": failed, "lost": declared_lost}), &lines);
     let Some(last) = results.iter().rev().find_map(|result| result.as_ref().err()) else { return Ok(()) };
     // The other exit codes say that the command has had no effect.
-    let has_effect = !recovered.is_empty() || !fenced.is_empty();
+    let has_effect = !recovered.is_empty() || !declared_lost.is_empty();
     let exit = if has_effect && last.exit != Exit::Unknown { Exit::Unhealthy } else { last.exit };
     Err(exit.because(format!("the recovery of {} has not succeeded", counted(failed.len()))))
 }

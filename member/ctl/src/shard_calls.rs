@@ -16,22 +16,23 @@ use crate::operation::{Operation, Outcome, Setback, at_any_member, in_order};
 use crate::output::note;
 use crate::survey::Survey;
 
-/// The shards that are called at once. A member has 4 open backups at most, and one is left for another command.
+/// This many shards are called at once. A member has 4 open backups at most, and one is left for another command.
 pub(crate) const WORKERS: usize = 3;
 
-/// An order is repeated for so long at a member with too many open operations. A closed one counts until its thread has exited.
+/// An order is repeated for this time at a member with too many open operations. A closed one counts until its thread has exited.
 const FULL_TIME: Duration = Duration::from_secs(2);
 
-/// If no other member has the shard, a backup waits so long for a full one. That closes abandoned operations after a minute.
+/// If no other member has the shard, a backup waits this long for a member with too many open operations. A member closes
+/// abandoned operations after a minute.
 const ALL_FULL_TIME: Duration = Duration::from_secs(70);
 
-/// When no known replica has delivered a spread shard, the members are asked so many times where it has moved.
+/// When no known replica has delivered a spread shard, the members are asked this many times where it has moved.
 const SEARCHES_MAX: usize = 5;
 
 /// The members from which a backup takes its shards.
 pub(crate) struct Sources<'a> {
     client: &'a Client,
-    /// The latest one, which says where the replicas are.
+    /// The latest survey, which says where the replicas are.
     survey: Mutex<Arc<Survey>>,
     /// The last setback at each address: whether the member was unreachable, and the time.
     setbacks: Mutex<BTreeMap<String, (bool, Instant)>>,
@@ -143,7 +144,7 @@ impl<'a> Sources<'a> {
             report.has_replica(shard) && Operation::new(self.client, address, report).is_ok()
         });
         let setbacks = lock(&self.setbacks);
-        // A failed replica would refuse it, which says nothing about the other shards of its member.
+        // A failed replica would refuse the call, which says nothing about the other shards of its member.
         members.sort_by_key(|(address, report)| {
             (report.has_failed(shard), report.differs(Some(shard)), setbacks.get(*address))
         });

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use crate::advice;
 use crate::survey::Survey;
 
-/// A list of shards in a text has so many numbers or ranges, and then only a count.
+/// A list of shards in a text has this many numbers or ranges, and then only a count.
 const RANGES_MAX: usize = 8;
 
 /// Selects one of a member's lists.
@@ -21,14 +21,14 @@ const FAILED: List = |shards| &shards.failed;
 
 pub(crate) struct ShardHealth<'a> {
     count: u16,
-    /// As the leader of the root group sees it, which plans the moves.
+    /// The replica moves as the root group's leader sees them, because that member plans them.
     spread: Option<&'a Spread>,
-    /// Of each member that responds, with its URL.
+    /// The URL and the report of each member that responds.
     reports: Vec<(&'a str, &'a Shards)>,
 }
 
 impl<'a> ShardHealth<'a> {
-    /// `None` for a cluster without shards.
+    /// Returns `None` for a cluster without shards.
     pub(crate) fn of(survey: &'a Survey) -> Option<Self> {
         let report = |url: &'a String| Some((url.as_str(), survey.find(url).ok()?.1.shards.as_ref()?));
         Some(Self {
@@ -121,7 +121,7 @@ impl<'a> ShardHealth<'a> {
         self.lines(state, LEADERLESS)
     }
 
-    /// The members agree on these but for a moment, so the line does not name them.
+    /// The members agree on these shards but for a moment, so the line does not name them.
     fn under_replicated(&self) -> Option<String> {
         let shards = self.anywhere(UNDER_REPLICATED);
         (!shards.is_empty())
@@ -170,7 +170,7 @@ impl<'a> ShardHealth<'a> {
     }
 }
 
-/// How far a rebalance has come, and what holds it up. `None` if no replica has to move.
+/// How far a rebalance has come, and what holds it up. Returns `None` if no replica has to move.
 pub(crate) fn moves_left(spread: &Spread) -> Option<String> {
     let mut text = match spread.moves_left {
         0 => return None,
@@ -184,7 +184,7 @@ pub(crate) fn moves_left(spread: &Spread) -> Option<String> {
     Some(text)
 }
 
-/// Such as "1 shard" and "64 shards".
+/// Returns a text such as "1 shard" or "64 shards".
 pub(crate) fn counted(count: impl Into<usize>) -> String {
     match count.into() {
         1 => "1 shard".to_owned(),
@@ -192,7 +192,7 @@ pub(crate) fn counted(count: impl Into<usize>) -> String {
     }
 }
 
-/// Such as "0-3, 7, 9-1023". The shards are in order.
+/// Returns a text such as "0-3, 7, 9-1023". The shards are in order.
 pub(crate) fn short_list(shards: &[u16]) -> String {
     let mut ranges = shards.chunk_by(|one, next| one.checked_add(1) == Some(*next));
     let text = |range: &[u16]| match range {

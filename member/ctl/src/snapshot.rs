@@ -15,15 +15,15 @@ use crate::shard_calls::{call_shard, each_shard, lock};
 use crate::shard_health::short_list;
 use crate::survey::Survey;
 
-/// A member is given up after so many refusals of shards that have not failed there, because each may take its `Config::timeout`.
+/// A member is given up after this many refusals of shards that have not failed there, because each may take its `Config::timeout`.
 const REFUSALS_MAX: usize = 6;
 
 /// The result at one member.
 #[derive(Default)]
 struct Renewed {
-    /// With shards, the highest one.
+    /// With shards, this is the highest index.
     index: Option<u64>,
-    /// Those that have a new snapshot.
+    /// The shards that have a new snapshot.
     shards: BTreeSet<u16>,
     /// The spread shards of which the member has no replica.
     elsewhere: BTreeSet<u16>,
@@ -32,7 +32,7 @@ struct Renewed {
 
 pub(crate) fn run(client: &Client, out: &Output) -> Result<(), Problem> {
     let survey = Survey::take(client)?;
-    // One at a time, because a snapshot may hold up the calls of its member.
+    // The members are called one at a time, because a snapshot may hold up the calls of its member.
     let renew = |url: &str| {
         let found = survey.find(url).and_then(|(address, report)| match &report.shards {
             Some(shards) => Ok(renew_shards(client, address, report, shards)),

@@ -24,7 +24,7 @@ const AGE_MAX: Duration = Duration::from_millis(200);
 #[derive(Serialize)]
 struct Row<'a> {
     url: &'a str,
-    /// `None` if only earlier releases respond.
+    /// The role is `None` if only earlier releases respond.
     role: Option<&'a str>,
     responds: bool,
     error: Option<String>,
@@ -34,7 +34,7 @@ struct Row<'a> {
     silence_ms: Option<u64>,
     leaving: bool,
     moving_to: Option<&'a String>,
-    /// What it says itself, unless it is of an earlier release.
+    /// What the member says itself, unless it is of an earlier release.
     status: Option<&'a Report>,
     #[serde(skip)]
     report: Option<&'a Report>,

@@ -11,12 +11,12 @@ use crate::client::Client;
 use crate::exit::{Exit, Problem};
 use crate::report;
 
-/// The endpoints with both schemes, and two URLs for each member.
+/// A survey asks at most this many addresses: the endpoints with both schemes, and two URLs for each member.
 const ADDRESSES_MAX: usize = 4 * MEMBERS_MAX;
 
 #[derive(Clone)]
 pub(crate) struct Survey {
-    /// By the address that was asked, which behind a proxy is not the member's URL.
+    /// The responses by the address that was asked, which behind a proxy is not the member's URL.
     pub(crate) answers: BTreeMap<String, Result<Report, Problem>>,
     /// The report that knows the members best.
     pub(crate) view: Report,
@@ -55,7 +55,7 @@ impl Survey {
         Ok(Self::of(answers, anchor))
     }
 
-    /// Asks only those that have responded, so no answer grows old while a silent member is awaited.
+    /// Asks only the members that have responded, so no answer grows old while a silent member is awaited.
     pub(crate) fn repeat(&self, client: &Client) -> Result<Self, Problem> {
         let addresses = Vec::from_iter(self.reports().map(|(address, _)| address.clone()));
         Ok(self.updated(ask(client, &addresses, false)?))
@@ -109,7 +109,7 @@ impl Survey {
     }
 }
 
-/// With `follows`, it also asks each member that a response names.
+/// With `follows`, this also asks each member that a response names.
 fn ask(
     client: &Client,
     addresses: &[String],

@@ -13,10 +13,10 @@ use crate::shard_health::{ShardHealth, moves_left, short_list};
 use crate::spread::require_spread;
 use crate::survey::Survey;
 
-/// Between two rounds of questions.
+/// The pause between two rounds of questions.
 pub(crate) const PAUSE: Duration = Duration::from_millis(100);
 
-/// Between two lines about the obstacle.
+/// The time between two lines about the obstacle.
 pub(crate) const NOTE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The highest `Config::election_timeout`.
@@ -182,7 +182,7 @@ pub(crate) fn can_lose_voter(survey: &Survey) -> Result<(), String> {
     let objection = |url: &String| match survey.find(url) {
         Err(_) => Some(format!("{url} does not respond")),
         Ok((_, report)) if report.state != "running" => Some(format!("{url} is {}", report.state)),
-        // The leader's answer, which the others repeat, covers it.
+        // The leader's answer, which the others repeat, covers that member.
         Ok((_, report)) if report.is_old() => None,
         Ok((_, report)) if report.term != view.term || report.leader.is_none() => {
             Some(format!("{url} does not follow the leader"))

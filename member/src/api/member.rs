@@ -19,6 +19,7 @@ use crate::pending::Reply;
 use crate::system::running::Running;
 use crate::system::start_control::StartControl;
 use crate::wire::command::{CHECK_CLIENT, CHECK_DATA, Command, Kind};
+use crate::wire::ids::ReplicaId;
 use crate::{
     Backup, ClientId, Config, Error, Failure, Pending, Refusal, StateMachine, Status, WRITE_BYTES_MAX, url,
 };
@@ -349,8 +350,10 @@ impl<S: StateMachine> Checked for Member<S> {
 
     fn judge(&self, verdict: Verdict) -> Pending<()> {
         let own = self.0.identity().id;
-        let known = self.0.progress().checks.difference().filter(|_| !verdict.equal.contains(&own));
-        let difference = known.or_else(|| verdict.different.contains(&own).then_some(verdict.index));
+        let known =
+            self.0.progress().checks.difference().filter(|_| !verdict.equal.contains(&ReplicaId(own)));
+        let difference =
+            known.or_else(|| verdict.different.contains(&ReplicaId(own)).then_some(verdict.index));
         self.0.call(0, Error::Unknown, |reply| Input::SetDifference(difference, reply))
     }
 }

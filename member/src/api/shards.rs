@@ -266,7 +266,7 @@ impl<S: Sharded> Shards<S> {
             .map_or_else(|cause| refused(Refusal::Url(cause)), |url| self.0.calls.cancel_removal(url))
     }
 
-    /// Fences members that are lost for good. They are removed at once, without a drain, and
+    /// Declares members lost for good. They are removed at once, without a drain, and
     /// can never take part again. Their replicas are replaced, and shards that have lost their majority with them can then be
     /// [recovered](Shard::recover).
     ///

@@ -5,6 +5,7 @@ use std::sync::Mutex;
 
 use crate::error::lock;
 use crate::wal::record::StateMarks;
+use crate::wire::ids::ReplicaId;
 
 /// The writes whose times fall into one period of this length share a hash. All replicas see the same times, so they agree on the
 /// periods without storing anything.
@@ -63,8 +64,8 @@ pub(crate) struct Digest {
 pub(crate) struct Verdict {
     /// The write index at which the replicas were compared.
     pub(crate) index: u64,
-    pub(crate) different: Vec<u64>,
-    pub(crate) equal: Vec<u64>,
+    pub(crate) different: Vec<ReplicaId>,
+    pub(crate) equal: Vec<ReplicaId>,
 }
 
 /// The applier writes the hashes and the digests, and any thread reads them.

@@ -40,7 +40,7 @@ pub(super) fn bars_return(state: &RaftState, own: Option<Impairment>, id: u64) -
 }
 
 /// The members whose delay is far above the median of the other members.
-pub(crate) fn slow_among(mut delays: Vec<(u64, Duration)>) -> Vec<u64> {
+pub(crate) fn slow_among<Id>(mut delays: Vec<(Id, Duration)>) -> Vec<Id> {
     delays.sort_by_key(|(_, delay)| *delay);
     let Some(&(_, median)) = delays.get(delays.len().saturating_sub(2) / 2) else { return Vec::new() };
     delays.into_iter().filter(|(_, delay)| is_far_longer(*delay, median)).map(|(id, _)| id).collect()

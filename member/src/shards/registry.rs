@@ -22,6 +22,7 @@ use crate::pending::Calls;
 use crate::shards::health::member_reports::{LastReports, MemberReports};
 use crate::shards::storage::budget::Budget;
 use crate::shards::storage::disk_space::DiskSpace;
+use crate::wire::ids::{MemberId, ReplicaId};
 use crate::wire::membership::Membership;
 use crate::wire::report::MemberReport;
 use crate::{Config, Failure};
@@ -46,7 +47,7 @@ pub(crate) struct ReplicaRegistry {
 pub(crate) struct ReplicaInfo {
     phase: Phase,
     /// The id is set from before the directory is created until the journal's manifest no longer lists the replica.
-    id: Option<u64>,
+    id: Option<ReplicaId>,
     /// The last view that has passed the write barrier, so its term is durable. Its commit index
     /// may be ahead of the durable entries.
     view: Option<View>,
@@ -63,7 +64,7 @@ pub(crate) struct ReplicaInfo {
 /// Why a replica has stopped.
 #[derive(Clone)]
 pub(crate) struct ReplicaFailure {
-    pub(super) replica: u64,
+    pub(super) replica: ReplicaId,
     /// The failure without advice, in one line.
     pub(crate) cause: String,
     /// The failure, if its cause lies in the replica's own files.
@@ -106,7 +107,7 @@ impl ReplicaInfo {
         failure: None,
     };
 
-    pub(crate) const fn id(&self) -> Option<u64> {
+    pub(crate) const fn id(&self) -> Option<ReplicaId> {
         self.id
     }
 
@@ -124,7 +125,7 @@ impl ReplicaInfo {
     }
 
     /// The id and the view of a replica that runs.
-    pub(crate) fn running(&self) -> Option<(u64, &View)> {
+    pub(crate) fn running(&self) -> Option<(ReplicaId, &View)> {
         self.id.zip(self.view()).filter(|_| !self.has_failed())
     }
 
@@ -147,7 +148,7 @@ impl ReplicaInfo {
     }
 
     pub(crate) fn votes(&self) -> bool {
-        self.running().is_some_and(|(id, view)| view.membership.is_voter(id))
+        self.running().is_some_and(|(id, view)| view.membership.is_voter(id.0))
     }
 }
 
@@ -203,7 +204,7 @@ impl ReplicaRegistry {
     }
 
     /// Records that this member has, or is about to create, the replica with this id.
-    pub(super) fn assign(&self, shard: u16, id: u64) {
+    pub(super) fn assign(&self, shard: u16, id: ReplicaId) {
         let mut info = self.enter(shard, Phase::Assigned);
         info.id = Some(id);
         info.failure = None;
@@ -302,23 +303,23 @@ impl ReplicaRegistry {
         self.drained_shards.load(Relaxed) == self.replicas.len()
     }
 
-    pub(crate) fn note_report(&self, member: u64, report: Arc<MemberReport>, now: Duration) {
+    pub(crate) fn note_report(&self, member: MemberId, report: Arc<MemberReport>, now: Duration) {
         lock(&self.reports).insert(member, (now, report));
     }
 
-    pub(super) fn has_report_since(&self, member: u64, time: Duration) -> bool {
+    pub(super) fn has_report_since(&self, member: MemberId, time: Duration) -> bool {
         lock(&self.reports).get(&member).is_some_and(|(arrival, _)| *arrival >= time)
     }
 
     /// A member that refuses a connection has no process, so its last report no longer holds.
-    pub(crate) fn note_refused(&self, member: u64) {
+    pub(crate) fn note_refused(&self, member: MemberId) {
         lock(&self.reports).remove(&member);
     }
 
     /// Forgets the reports of former members, and returns those that are still recent.
     pub(super) fn current_reports(&self, config: &Config, root: &Membership, now: Duration) -> MemberReports {
         let mut reports = lock(&self.reports);
-        reports.retain(|member, _| root.members.contains_key(member));
+        reports.retain(|member, _| root.has_member(*member));
         MemberReports::new(config, &reports, now)
     }
 }

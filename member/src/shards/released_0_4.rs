@@ -1,11 +1,12 @@
 //! The table, the journal and the restored parts of 0.4.0 (a152860e), as it writes them. Change these tests only by adding.
 #![allow(clippy::needless_update, reason = "later releases may add fields")]
 
-use super::table::{Joining, Placed, Row, Table};
+use super::table::stored::{Joining, Placed, Row, Table};
 use crate::shards::storage::files::{JOURNAL, ROOT};
 use crate::shards::storage::journal::{JournalBase, LogMark, Replicas, ShardRecord};
 use crate::shards::storage::names::{STATE, directory_name, replica_of};
 use crate::shards::storage::part::{self, LastEntry, Part};
+use crate::wire::ids::ReplicaId;
 use crate::wire::released_0_4::{assert_bytes, assert_fields};
 
 #[test]
@@ -41,10 +42,12 @@ fn the_fields_of_the_table() {
 
 #[test]
 fn a_write_has_the_next_version_and_an_empty_row_for_each_that_it_keeps() {
-    let table = |version, next_ids: [u64; 2]| Table {
-        version,
-        shards: next_ids.map(|next_id| Row { next_id, ..Default::default() }).into(),
-        ..Default::default()
+    let table = |version, next_ids: [u64; 2]| {
+        super::table::Table::from(Table {
+            version,
+            shards: next_ids.map(|next_id| Row { next_id, ..Default::default() }).into(),
+            ..Default::default()
+        })
     };
     let former = table(1, [4, 4]);
     let next = table(2, [4, 5]);
@@ -102,6 +105,6 @@ fn the_fields_of_a_restored_part() {
 #[test]
 fn the_names_in_a_data_directory() {
     assert_eq!([ROOT, JOURNAL, STATE, part::NAME], ["root", "journal", "state", "restored"]);
-    assert_eq!(directory_name(17, 12), "shard-17-12");
-    assert_eq!(replica_of("shard-17-12"), Some((17, 12)));
+    assert_eq!(directory_name(17, ReplicaId(12)), "shard-17-12");
+    assert_eq!(replica_of("shard-17-12"), Some((17, ReplicaId(12))));
 }

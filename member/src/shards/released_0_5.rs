@@ -3,7 +3,7 @@
 
 use prost::Message as _;
 
-use super::table::{Placed, RecoveryRecord, Row, Table};
+use super::table::stored::{Placed, RecoveryRecord, Row, Table};
 use crate::ReplicaKey;
 use crate::shards::storage::damaged_log::Unfiled;
 use crate::shards::storage::journal::{LogMark, ShardRecord};
@@ -11,6 +11,7 @@ use crate::shards::storage::part::LastEntry;
 use crate::shards::storage::set_aside::replica_in;
 use crate::snapshot::backup::Label;
 use crate::snapshot::checkpoint::{KeptAnswer, SnapshotHead};
+use crate::wire::ids::ReplicaId;
 use crate::wire::released_0_4::assert_fields;
 
 /// The survivor of a recovery is always there, in field 2.
@@ -68,7 +69,7 @@ fn the_unfiled_records_of_a_damaged_log() {
 
 #[test]
 fn the_names_of_kept_replicas_and_of_their_keys() {
-    assert_eq!(replica_in("set-aside-shard-17-12"), Some((17, 12)));
-    assert_eq!(replica_in("replaced-shard-17-12"), Some((17, 12)));
+    assert_eq!(replica_in("set-aside-shard-17-12"), Some((17, ReplicaId(12))));
+    assert_eq!(replica_in("replaced-shard-17-12"), Some((17, ReplicaId(12))));
     assert_eq!(ReplicaKey([0, 1, 2, 3, 4, 5, 6, 0xab]).file_name(), "replica-key-00010203040506ab");
 }

@@ -18,6 +18,7 @@ use crate::shards::control::edits::Edit;
 use crate::shards::health::cluster_view::ClusterView;
 use crate::shards::worker::traffic::{ShardEvent, WorkerInput};
 use crate::wire::batch::{REQUEST_BYTES_MAX, of_shard};
+use crate::wire::ids::{MemberId, ReplicaId};
 use crate::wire::relay::RelayRequest;
 use crate::wire::report::MemberReport;
 use crate::{Config, Failure, Refusal, Sharded};
@@ -151,7 +152,7 @@ impl<S: Sharded> Router<S> {
     }
 
     /// Takes Raft messages that `member` has sent. If the worker's queue is full, they stay in `messages`.
-    pub(crate) fn receive(&self, shard: u16, member: u64, messages: &mut Vec<Message>) {
+    pub(crate) fn receive(&self, shard: u16, member: MemberId, messages: &mut Vec<Message>) {
         let bytes = messages.iter().map(|message| size_of::<Message>() + message.payload_bytes()).sum();
         if self.inboxes.reserve(self.worker_of(shard), bytes) {
             self.push(shard, ShardEvent::Messages(member, mem::take(messages)));
@@ -166,7 +167,7 @@ impl<S: Sharded> Router<S> {
     /// Takes a forwarded batch, a relayed batch or a report from `member`. Returns the responder if the request is for the root group.
     pub(crate) fn serve<R: Respond>(
         &self,
-        member: u64,
+        member: MemberId,
         request: &Bytes,
         responder: R,
         now: Duration,
@@ -175,7 +176,7 @@ impl<S: Sharded> Router<S> {
         if let Some((shard, from, body)) = of_shard(request) {
             if body.len() <= REQUEST_BYTES_MAX && has_room(shard) {
                 let respond = Box::new(|body| responder.respond(body));
-                self.push(shard, ShardEvent::ForwardRequest { member, from, body, respond });
+                self.push(shard, ShardEvent::ForwardRequest { member, from: ReplicaId(from), body, respond });
             }
         } else if let Some(relayed) = RelayRequest::decode(request) {
             let shard = relayed.head.shard.try_into().unwrap_or(u16::MAX);
@@ -194,7 +195,7 @@ impl<S: Sharded> Router<S> {
     }
 
     /// The host of `member` has refused a connection, so its process has ended.
-    pub(crate) fn note_refused(&self, member: u64) {
+    pub(crate) fn note_refused(&self, member: MemberId) {
         self.registry.note_refused(member);
         self.broadcast(|| WorkerInput::Refused(member));
     }

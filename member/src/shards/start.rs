@@ -18,6 +18,7 @@ use crate::group::view::View;
 use crate::shards::health::cluster_view::awaited;
 use crate::shards::storage::files::{self, Files};
 use crate::shards::storage::replica_keys::PublishedKeys;
+use crate::wire::ids::MemberId;
 use crate::{Config, Failure, Sharded};
 
 /// A start goes on without the shards that have made no progress for this time, because one that hangs must not stop the others.
@@ -29,7 +30,7 @@ const SHARD_WAIT_ELECTIONS_MIN: u32 = 10;
 /// A data directory whose root group has not started yet.
 pub(crate) struct Opening<D: Dir> {
     /// The id in the root group's log, if the directory has one.
-    member: Option<u64>,
+    member: Option<MemberId>,
     files: Files<D>,
 }
 
@@ -63,7 +64,7 @@ impl<D: Dir> Opening<D> {
 }
 
 /// A member that was removed without a drain still has spread replicas, whose shards may have been recovered without them.
-pub(crate) fn keep_replicas_of_removed(dir: &impl Dir, config: &Config, member: u64, path: &Path) {
+pub(crate) fn keep_replicas_of_removed(dir: &impl Dir, config: &Config, member: MemberId, path: &Path) {
     if !config.is_spread() {
         return;
     }
@@ -108,7 +109,7 @@ impl StartWait {
         &mut self,
         router: &Router<S>,
         root_view: impl FnOnce() -> View,
-        own: u64,
+        own: MemberId,
         received: u64,
         now: Duration,
     ) -> Result<Awaited, Failure> {

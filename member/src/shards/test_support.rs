@@ -13,6 +13,7 @@ use crate::snapshot::checkpoint::{Checkpoint, SnapshotMeta};
 use crate::wal::record::{HardState, Record, StoredEntry};
 use crate::wal::segments::{Job, Keep};
 use crate::wire::hello::Identity;
+use crate::wire::ids::MemberId;
 use crate::wire::membership::Membership;
 use crate::wire::report::MemberReport;
 
@@ -71,6 +72,7 @@ pub(super) fn members(count: u64) -> Membership {
 
 /// Reports that have just arrived, from the members with the ids from 1 on.
 pub(super) fn reports(all: impl IntoIterator<Item = MemberReport>) -> MemberReports {
-    let last = (1..).zip(all).map(|(id, report)| (id, (Duration::ZERO, Arc::new(report)))).collect();
+    let last =
+        (1..).zip(all).map(|(id, report)| (MemberId(id), (Duration::ZERO, Arc::new(report)))).collect();
     MemberReports::new(&config(), &last, Duration::ZERO)
 }

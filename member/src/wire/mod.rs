@@ -6,6 +6,7 @@ pub(crate) mod conf_change_result;
 pub(crate) mod entry;
 pub(crate) mod health;
 pub(crate) mod hello;
+pub(crate) mod ids;
 pub(crate) mod membership;
 pub(crate) mod pack;
 pub(crate) mod relay;

@@ -7,6 +7,7 @@ use prost::Message;
 
 use super::batch::{BATCH_COMMANDS_MAX, REQUEST_BYTES_MAX};
 use crate::WRITE_BYTES_MAX;
+use crate::wire::ids::MemberId;
 
 /// The first byte of a request.
 const FORMAT: u8 = 0x82;
@@ -57,6 +58,16 @@ pub(crate) struct Route {
     /// The id of the leader's member, or 0 if the leader is not known.
     #[prost(fixed64, tag = "2")]
     pub(crate) member: u64,
+}
+
+impl Route {
+    pub(crate) const fn new(term: u64, member: MemberId) -> Self {
+        Self { term, member: member.0 }
+    }
+
+    pub(crate) const fn member_id(self) -> MemberId {
+        MemberId(self.member)
+    }
 }
 
 /// How a relayed call has ended at the leader's member.

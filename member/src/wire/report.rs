@@ -6,6 +6,7 @@ use bytes::Bytes;
 use prost::Message as _;
 
 use crate::config::is_name;
+use crate::wire::ids::{MemberId, ReplicaId};
 use crate::{MEMBERS_MAX, SHARDS_MAX};
 
 /// The first byte of a report.
@@ -268,7 +269,27 @@ pub(crate) fn short_cause(cause: &str) -> String {
     line
 }
 
+impl FailedReplica {
+    pub(crate) const fn replica_id(&self) -> ReplicaId {
+        ReplicaId(self.replica)
+    }
+}
+
+impl AnswerHash {
+    pub(crate) const fn replica_id(&self) -> ReplicaId {
+        ReplicaId(self.replica)
+    }
+}
+
 impl Orphan {
+    pub(crate) fn is_of(&self, shard: u16, replica: ReplicaId) -> bool {
+        self.shard == u32::from(shard) && self.replica == replica.0
+    }
+
+    pub(crate) fn has_voter(&self, replica: ReplicaId) -> bool {
+        self.voters.contains(&replica.0)
+    }
+
     /// The term and the index of the last entry. Of two logs, the one with the higher value is more up to date.
     pub(crate) const fn last_entry(&self) -> (u64, u64) {
         (self.last_term, self.last_index)
@@ -276,6 +297,22 @@ impl Orphan {
 }
 
 impl LeaderReport {
+    pub(crate) fn voter_ids(&self) -> impl Iterator<Item = ReplicaId> {
+        self.voters.iter().copied().map(ReplicaId)
+    }
+
+    pub(crate) fn has_voter(&self, replica: ReplicaId) -> bool {
+        self.voters.contains(&replica.0)
+    }
+
+    pub(crate) fn is_ready(&self, replica: ReplicaId) -> bool {
+        self.ready.contains(&replica.0)
+    }
+
+    pub(crate) fn has_removed(&self, replica: ReplicaId) -> bool {
+        self.removed.contains(&replica.0)
+    }
+
     /// True if the shard can commit a membership change.
     pub(crate) const fn has_majority(&self) -> bool {
         2 * self.ready.len() > self.voters.len() || self.is_full
@@ -291,6 +328,16 @@ impl MemberReport {
             leader.next_stamp = leader.next_stamp.map(|stamp| former.next_stamp.unwrap_or(stamp));
         }
         report != *former
+    }
+
+    /// True if the sender gets the reports of this member. Release 0.4.0 does not say, and so counts as hearing all members.
+    pub(crate) fn hears(&self, member: MemberId) -> bool {
+        self.is_outdated() || self.heard.binary_search(&member.0).is_ok()
+    }
+
+    /// What the sender testifies about this member, or `None` if it has a connection to it or a recent report.
+    pub(crate) fn outage_of(&self, member: MemberId) -> Option<&Unheard> {
+        self.unheard.iter().find(|it| it.member == member.0)
     }
 
     /// True if the sender is of release 0.4.0.

@@ -20,6 +20,7 @@ use crate::apply::checks::Verdict;
 use crate::error::lock;
 use crate::shards::control::evidence::OperatorProbe;
 use crate::system::host::spawn;
+use crate::wire::ids::ReplicaId;
 use crate::{Backup, Member, Pending, RecoveredShard, Refusal, StateMachine};
 
 /// The most open operations. Each operation has a thread.
@@ -295,8 +296,8 @@ impl Call {
             "digest" => check(CheckStep::Digest { id: order["check"].as_u64()? }),
             "judge" => check(CheckStep::Judge(Verdict {
                 index: index?,
-                different: ids("different")?,
-                equal: ids("equal")?,
+                different: ids("different")?.into_iter().map(ReplicaId).collect(),
+                equal: ids("equal")?.into_iter().map(ReplicaId).collect(),
             })),
             "mark-different" => check(CheckStep::Mark { is_different: true, index }),
             "mark-equal" | "mark-trusted" => check(CheckStep::Mark { is_different: false, index }),
@@ -398,9 +399,13 @@ impl CheckStep {
                 };
                 let verdict = if is_different {
                     let index = index.unwrap_or_else(|| progress.write_index());
-                    Verdict { index, different: vec![replica], equal: Vec::new() }
+                    Verdict { index, different: vec![ReplicaId(replica)], equal: Vec::new() }
                 } else {
-                    Verdict { index: index.unwrap_or(u64::MAX), different: Vec::new(), equal: vec![replica] }
+                    Verdict {
+                        index: index.unwrap_or(u64::MAX),
+                        different: Vec::new(),
+                        equal: vec![ReplicaId(replica)],
+                    }
                 };
                 Underway::Change(group.judge(verdict))
             }

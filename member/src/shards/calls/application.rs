@@ -26,6 +26,7 @@ use crate::shards::control::verdicts::Choice;
 use crate::shards::root_group::RootGroup;
 use crate::shards::router::{Router, Signal};
 use crate::shards::worker::traffic::ShardEvent;
+use crate::wire::ids::MemberId;
 use crate::{Error, Pending, Refusal, Sharded};
 
 pub(crate) struct ShardCalls<S: Sharded> {
@@ -67,7 +68,7 @@ impl<S: Sharded> ShardCalls<S> {
 
     pub(crate) fn remove(&self, url: String) -> Pending<()> {
         let call = self.all.begin(url.len(), Error::Unknown);
-        self.after_root_read(call, move |router, root, reply| match root.view().membership.id_at(&url) {
+        self.after_root_read(call, move |router, root, reply| match root.view().membership.member_at(&url) {
             Some(member) => router.signal(Signal::Edit(Edit::Remove(Removal::new(member), reply))),
             // Without a member at this URL, the call can only take an `allow` back.
             None => root.push(Input::ConfChange(ConfChangeRequest::Remove, url, reply)),
@@ -114,12 +115,12 @@ impl<S: Sharded> ShardCalls<S> {
     fn edit_members<T: Send + 'static>(
         &self,
         urls: Vec<String>,
-        edit: impl FnOnce(Vec<u64>, Reply<T>) -> Edit + Send + 'static,
+        edit: impl FnOnce(Vec<MemberId>, Reply<T>) -> Edit + Send + 'static,
     ) -> Pending<T> {
         let call = self.all.begin(urls.iter().map(String::len).sum(), Error::Unknown);
         self.after_root_read(call, move |router, root, reply| {
             let membership = root.view().membership;
-            match urls.iter().map(|url| membership.id_at(url)).collect() {
+            match urls.iter().map(|url| membership.member_at(url)).collect() {
                 Some(members) => router.signal(Signal::Edit(edit(members, reply))),
                 None => reply.send(Err(Refusal::NotAMember.into())),
             }
@@ -165,7 +166,7 @@ impl<S: Sharded> ShardCalls<S> {
         let from_reports = || self.router.health().remote_view(shard, &self.router.table(), config.tick());
         let mut view = local.unwrap_or_else(from_reports);
         for replica in Arc::make_mut(&mut view.membership).members.values_mut() {
-            let Some(member) = root.membership.members.get(&replica.home) else { continue };
+            let Some(member) = root.membership.member(MemberId(replica.home)) else { continue };
             for peer in view.peers.iter_mut().filter(|peer| peer.url == replica.url) {
                 peer.url.clone_from(&member.url);
             }

@@ -222,17 +222,17 @@ impl Relay {
         for queue in [&mut self.writes, &mut self.queries] {
             queue.is_paused = false;
             // A leader that is cut off closes no connection, so its batch would hold up all later calls until it times out.
-            if queue.batch.route.term < self.route.term && !reports.hears(queue.batch.route.member) {
+            if queue.batch.route.term < self.route.term && !reports.hears(queue.batch.route.member_id()) {
                 queue.lose_batch();
             }
             let refusal = match &queue.obstacle {
-                Some(obstacle) if reports.hears(self.route.member) => obstacle.clone(),
+                Some(obstacle) if reports.hears(self.route.member_id()) => obstacle.clone(),
                 _ if reports.misses_running_member() => Refusal::NoLink,
                 _ => Refusal::NoLeader,
             };
             queue.expire(now, &refusal);
         }
-        if reports.hears(self.route.member) && Rule::LateWriteIsRefused.holds() {
+        if reports.hears(self.route.member_id()) && Rule::LateWriteIsRefused.holds() {
             self.writes.refuse_late_writes(now, timeout);
         }
     }

@@ -26,6 +26,7 @@ use crate::group::ports::Input;
 use crate::group::reads::Reader;
 use crate::pending::Calls;
 use crate::wire::batch::BATCH_COMMANDS_MAX;
+use crate::wire::ids::MemberId;
 use crate::wire::relay::{
     CallOutcome, FinalCause, RelayHead, RelayRequest, RelayResponse, RelayStatus, Route,
 };
@@ -45,7 +46,7 @@ type Respond = Box<dyn FnOnce(Bytes) + Send>;
 
 /// A request from another member, or from this one. If it is dropped unserved, it responds that no call has had an effect.
 pub(crate) struct Incoming {
-    member: u64,
+    member: MemberId,
     request: RelayRequest,
     respond: Option<Respond>,
     /// The leader that the response names if the request is dropped unserved.
@@ -55,7 +56,7 @@ pub(crate) struct Incoming {
 pub(crate) struct RelayServer {
     calls: Arc<Calls>,
     /// The last batch of writes that was accepted from each member.
-    last_batches: BTreeMap<u64, BatchId>,
+    last_batches: BTreeMap<MemberId, BatchId>,
     /// How many calls of the next batch are taken. Each collector sets the value for its kind.
     writes_max: Arc<AtomicUsize>,
     queries_max: Arc<AtomicUsize>,
@@ -87,7 +88,7 @@ struct Collecting {
 
 impl Incoming {
     pub(crate) fn new(
-        member: u64,
+        member: MemberId,
         request: RelayRequest,
         respond: impl FnOnce(Bytes) + Send + 'static,
     ) -> Box<Self> {
@@ -119,7 +120,7 @@ impl RelayServer {
     }
 
     /// Forgets the last batches of former members.
-    pub(crate) fn keep_only(&mut self, is_member: impl Fn(&u64) -> bool) {
+    pub(crate) fn keep_only(&mut self, is_member: impl Fn(&MemberId) -> bool) {
         self.last_batches.retain(|member, _| is_member(member));
     }
 

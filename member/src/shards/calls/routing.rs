@@ -113,7 +113,7 @@ impl CallRouting {
             // The unsent calls go to the local replica in its next turn.
             return;
         }
-        if context.reports().is_heard_by_other(self.relay.route().member) {
+        if context.reports().is_heard_by_other(self.relay.route().member_id()) {
             // The leader is behind a broken link. A write that was sent there would end with an unknown outcome.
             return;
         }

@@ -13,6 +13,7 @@ use crate::rules::Rule;
 use crate::shards::health::member_reports::MemberReports;
 use crate::shards::registry::ReplicaRegistry;
 use crate::shards::table::{Placed, Table};
+use crate::wire::ids::ReplicaId;
 use crate::wire::report::AnswerHash;
 
 /// The hashes in the report are renewed and compared at this interval.
@@ -41,7 +42,7 @@ struct Finding {
 /// A replica that has a say, and its hash for the writes that are compared.
 #[derive(Clone, Copy)]
 struct Voice {
-    replica: u64,
+    replica: ReplicaId,
     is_copy: bool,
     hash: Option<u32>,
 }
@@ -89,7 +90,13 @@ impl Comparison {
         }))
     }
 
-    fn recent_hashes(&mut self, shard: u16, replica: u64, checks: &Checks, now: Duration) -> Vec<AnswerHash> {
+    fn recent_hashes(
+        &mut self,
+        shard: u16,
+        replica: ReplicaId,
+        checks: &Checks,
+        now: Duration,
+    ) -> Vec<AnswerHash> {
         let hashes = checks.hashes();
         let Some(latest) = hashes[1] else { return Vec::new() };
         let (last_write, seen_at) = self.last_writes.entry(shard).or_insert((latest.last, now));
@@ -104,14 +111,14 @@ impl Comparison {
                 first: it.first,
                 last: it.last,
                 hash: it.hash,
-                replica,
+                replica: replica.0,
             })
             .collect()
     }
 
     /// Judges the replicas by the writes for which the local one has this hash.
     fn compare(&mut self, hash: AnswerHash, checks: &Checks, sources: Sources<'_>) {
-        let own = hash.replica;
+        let own = hash.replica_id();
         let Sources { shard, row, reports } = sources;
         let has_say = |it: &&Placed| !row.differs(it.id) || !Rule::DifferentReplicaHasNoSay.holds();
         let voice_of = |it: &Placed| Voice {
@@ -144,7 +151,7 @@ impl Comparison {
 fn reported_hash(own: AnswerHash, replica: Placed, reports: &MemberReports) -> Option<u32> {
     let mut hashes = reports.of(replica.home)?.hashes(own.shard as u16).iter();
     let found = hashes.find(|hash| (hash.first, hash.last) == (own.first, own.last))?;
-    [replica.id, 0].contains(&found.replica).then_some(found.hash)
+    [replica.id, ReplicaId(0)].contains(&found.replica_id()).then_some(found.hash)
 }
 
 /// Each hash weighs as much as the replicas that have it, without the copies, and at least 1. A replica that has no hash yet may
@@ -176,11 +183,15 @@ mod tests {
     /// Each letter is the hash of one replica, in upper case for a copy. `?` is a replica without a hash, and `_` such a copy.
     fn different(replicas: &str) -> Vec<u64> {
         let voice = |(letter, replica): (char, u64)| Voice {
-            replica,
+            replica: ReplicaId(replica),
             is_copy: letter.is_uppercase() || letter == '_',
             hash: letter.is_alphabetic().then(|| letter.to_ascii_lowercase().into()),
         };
-        judge(&Vec::from_iter(replicas.chars().zip(1..).map(voice)), 7).different
+        judge(&Vec::from_iter(replicas.chars().zip(1..).map(voice)), 7)
+            .different
+            .iter()
+            .map(|id| id.0)
+            .collect()
     }
 
     #[test]

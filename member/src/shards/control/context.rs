@@ -10,13 +10,14 @@ use crate::shards::health::cluster_clock::ClusterClock;
 use crate::shards::health::member_reports::MemberReports;
 use crate::shards::registry::ReplicaRegistry;
 use crate::shards::table::Table;
+use crate::wire::ids::MemberId;
 use crate::{Config, Refusal};
 
 #[derive(Clone, Copy)]
 pub(crate) struct Context<'a> {
     pub(crate) config: &'a Config,
     /// The id of this member.
-    pub(crate) own_id: u64,
+    pub(crate) own_id: MemberId,
     pub(crate) table: &'a Table,
     /// This member's view of the root group.
     pub(crate) root: &'a View,
@@ -41,7 +42,7 @@ pub(super) enum Step {
     RetryLater(Refusal),
     Propose(Box<Table>),
     /// The root group must remove the member with this id. The removal may take effect at any later time.
-    Remove(u64),
+    Remove(MemberId),
     /// The edit has begun, and its caller waits for the result. A value is the new deadline of the call.
     Underway(Option<Duration>),
 }

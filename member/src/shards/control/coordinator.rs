@@ -40,6 +40,7 @@ use crate::shards::table::{Placed, Table};
 use crate::snapshot::base::MemberBase;
 use crate::wire::health::{Impairment, LeaderFitness};
 use crate::wire::hello::Identity;
+use crate::wire::ids::{MemberId, ReplicaId};
 use crate::wire::report::{MemberReport, ReportedShardHealth};
 use crate::{Config, Failure};
 
@@ -54,7 +55,7 @@ pub(crate) enum Directive {
     /// Proposes this write of the next table to the root group. The coordinator repeats the directive if it has no effect.
     Propose(Vec<u8>),
     /// Removes the member with this id and URL from the root group. The coordinator repeats the directive if it has no effect.
-    Remove(u64, String),
+    Remove(MemberId, String),
     /// Creates a replica of each of these shards, with this base of its log.
     Create(Vec<(u16, MemberBase)>),
     /// Removes the list of the restored part, whose replicas the preceding directives create.
@@ -68,7 +69,7 @@ pub(crate) struct Coordinator {
     /// The identity of this member in the root group.
     identity: Identity,
     /// For each shard, the highest id of a replica that this member has had.
-    highest_ids: Vec<u64>,
+    highest_ids: Vec<ReplicaId>,
     /// The restored part of a backup, until the first table arrives.
     part: Option<Part>,
     report_timer: ReportTimer,
@@ -116,7 +117,7 @@ struct Proposal {
 /// A member that has no replicas left, and that may still be relaying calls.
 #[derive(Clone, Copy)]
 struct Drain {
-    member: u64,
+    member: MemberId,
     /// The time at which the member is removed even if it still has calls.
     deadline: Duration,
 }
@@ -128,7 +129,7 @@ impl Coordinator {
         registry: &ReplicaRegistry,
         holdings: Holdings,
     ) -> Self {
-        let mut highest_ids = vec![0; config.shards.into()];
+        let mut highest_ids = vec![ReplicaId(0); config.shards.into()];
         if Rule::DeletedReplicaStaysDeleted.holds() {
             for (shard, id) in holdings.deleted {
                 highest_ids[usize::from(shard)] = id;
@@ -167,17 +168,21 @@ impl Coordinator {
         }
     }
 
+    const fn own_id(&self) -> MemberId {
+        MemberId(self.identity.id)
+    }
+
     pub(crate) fn edit(&mut self, edit: Edit, now: Duration) {
         self.edits.add(edit, &self.config, now);
     }
 
     /// The driver calls this when it learns that this member was removed from the root group.
     pub(crate) fn note_removed(&mut self) {
-        self.edits.answer_own(self.identity.id);
+        self.edits.answer_own(self.own_id());
     }
 
     /// The driver calls this before each tick.
-    pub(super) fn observe_links(&mut self, counters_of: impl Fn(u64) -> LinkCounters, now: Duration) {
+    pub(super) fn observe_links(&mut self, counters_of: impl Fn(MemberId) -> LinkCounters, now: Duration) {
         self.unreliable_links.observe(&self.config, &self.reports, counters_of, now);
     }
 
@@ -189,7 +194,7 @@ impl Coordinator {
         table: &Table,
         root: &View,
         registry: &ReplicaRegistry,
-        connectivity: impl Fn(u64) -> Connectivity,
+        connectivity: impl Fn(MemberId) -> Connectivity,
         now: Now,
     ) -> Result<(ClusterView, Vec<Directive>), Failure> {
         let mut directives = self.create_replicas(table, registry)?;
@@ -204,7 +209,7 @@ impl Coordinator {
         if self.report_timer.take_due(&report, self.config.tick(), now.elapsed) {
             directives.push(Directive::Report(report.to_request()));
         }
-        registry.note_report(self.identity.id, report, now.elapsed);
+        registry.note_report(self.own_id(), report, now.elapsed);
         let reports = &Arc::new(registry.current_reports(&self.config, &root.membership, now.elapsed));
         self.reports = Arc::clone(reports);
 
@@ -232,7 +237,7 @@ impl Coordinator {
         self.replan(table, root, impaired, stalled, leads, now);
         let context = Context {
             config: &self.config,
-            own_id: self.identity.id,
+            own_id: self.own_id(),
             table,
             root,
             registry,
@@ -242,7 +247,7 @@ impl Coordinator {
         };
         let requests = self.edits.tick(&context);
         for member in requests.removals {
-            directives.push(Directive::Remove(member, root.membership.url_of(member).to_owned()));
+            directives.push(Directive::Remove(member, root.membership.member_url(member).to_owned()));
         }
         // Edits and findings come before the plan. Any member may propose those.
         let mut next = requests.table.or_else(|| self.comparison.next_table(table));
@@ -275,7 +280,7 @@ impl Coordinator {
 
     /// What the last tick has found out about this member. `table` and `root` are the ones that this tick had.
     pub(crate) fn fitness(&self, table: &Table, root: &View) -> LeaderFitness {
-        let unreachable = links::count_unreachable(self.identity.id, &self.reports, &root.membership);
+        let unreachable = links::count_unreachable(self.own_id(), &self.reports, &root.membership);
         LeaderFitness {
             impairment: Impairment { unreachable, is_different: false, delay: self.delay.delay() },
             leader_priority: self.leader_priority(table),
@@ -285,7 +290,7 @@ impl Coordinator {
     /// A leaving member falls to the lowest priority in the cluster, so that it attracts no leadership.
     fn leader_priority(&self, table: &Table) -> u8 {
         let own = self.config.leader_priority;
-        if !table.leaving.contains(&self.identity.id) || !Rule::LeavingMemberLosesPriority.holds() {
+        if !table.leaving.contains(&self.own_id()) || !Rule::LeavingMemberLosesPriority.holds() {
             return own;
         }
         table.members.iter().map(|member| table.leader_priority(*member)).fold(own, u8::min)
@@ -323,14 +328,14 @@ impl Coordinator {
         table: &Table,
         root: &View,
         registry: &ReplicaRegistry,
-        connectivity: impl Fn(u64) -> Connectivity,
+        connectivity: impl Fn(MemberId) -> Connectivity,
         now: Now,
     ) -> MemberReport {
-        let own = self.identity.id;
+        let own = self.own_id();
         let heard = self.reports.iter().map(|(member, _)| member);
         let reliable = heard.filter(|member| !self.unreliable_links.contains(*member));
         let mut report = MemberReport {
-            heard: BTreeSet::from_iter(reliable.chain([own])).into_iter().collect(),
+            heard: BTreeSet::from_iter(reliable.chain([own])).into_iter().map(|id| id.0).collect(),
             delay_micros: Some(self.delay.delay().as_micros() as u64),
             clock: Some(now.wall),
             agreed_time: self.clock.agreed_time(now),
@@ -339,10 +344,10 @@ impl Coordinator {
             ..reporter::report(&self.config, registry, table, self.part.as_ref(), now)
         };
         let since = now.elapsed.saturating_sub(self.config.election_timeout);
-        let observe = |id: u64| {
+        let observe = |id: MemberId| {
             (id, if registry.has_report_since(id, since) { Connectivity::Up } else { connectivity(id) })
         };
-        let others = root.membership.members.keys().copied().filter(|id| *id != own);
+        let others = root.membership.member_ids().filter(|id| *id != own);
         report.is_witness = true;
         report.unheard = self.witness.observe(&self.config, others.map(observe), now.elapsed);
         report.empty = reporter::empty_replicas(registry, table, own);
@@ -361,13 +366,13 @@ impl Coordinator {
         now: Duration,
     ) -> Option<Directive> {
         // The root group may need a running member for its majority until it has removed the dead members.
-        let is_spare = |id: &&u64| {
+        let is_spare = |id: &&MemberId| {
             has_root_majority(root, |other| other != **id) || !Rule::SpareMemberLeavesFirst.holds()
         };
         let departing =
             table.leaving.iter().filter(|id| table.is_departing(**id) || !Rule::ReplicasLeaveFirst.holds());
-        let (&id, member) =
-            departing.filter(is_spare).find_map(|id| root.membership.members.get_key_value(id))?;
+        let (id, member) =
+            departing.filter(is_spare).find_map(|id| Some((*id, root.membership.member(*id)?)))?;
         let drain = match self.draining {
             Some(drain) if drain.member == id => drain,
             _ => Drain { member: id, deadline: now + self.config.timeout },
@@ -392,10 +397,10 @@ impl Coordinator {
         if let Some(part) = &part {
             part.check_cluster(table)?;
         }
+        let own = self.own_id();
         let mut bases = Vec::new();
         for ((row, highest_id), shard) in table.shards.iter().zip(&mut self.highest_ids).zip(0..) {
-            let is_new_here =
-                |replica: &&Placed| replica.home == self.identity.id && replica.id > *highest_id;
+            let is_new_here = |replica: &&Placed| replica.home == own && replica.id > *highest_id;
             let Some(replica) = row.replicas.iter().find(is_new_here) else { continue };
             // An earlier replica of the shard must be deleted first.
             if registry.replica(shard).id().is_some() {
@@ -421,7 +426,7 @@ impl Coordinator {
         &mut self,
         table: &Table,
         root: &View,
-        impaired: &BTreeSet<u64>,
+        impaired: &BTreeSet<MemberId>,
         stalled: &StalledMoves,
         leads: bool,
         now: Now,
@@ -471,7 +476,7 @@ fn warn_of_abandoned_moves(
     for &shard in &stalled.abandoned {
         let target = |table: &Table| table.row(shard)?.joining_home();
         if let Some(member) = target(table).filter(|member| target(next) != Some(*member)) {
-            let url = root.membership.url_of(member);
+            let url = root.membership.member_url(member);
             slog::warn!(
                 config.logger,
                 "the move of shard {} to {} is given up, because it makes no progress",

@@ -15,6 +15,7 @@ use crate::pending::Reply;
 use crate::rules::Rule;
 use crate::shards::health::witness::silence_time;
 use crate::shards::table::Table;
+use crate::wire::ids::MemberId;
 use crate::{Config, Error, Refusal};
 
 /// After this many election timeouts a call is *settled*: all reports at this member are newer than the call, and so is what
@@ -24,7 +25,7 @@ const SETTLING_ELECTIONS: u32 = 2;
 pub(crate) enum Edit {
     Remove(Removal, Reply<()>),
     /// Cancels the removal of the member with this id.
-    CancelRemoval(u64, Reply<()>),
+    CancelRemoval(MemberId, Reply<()>),
     Suspend(Suspension, Reply<()>),
     Recover(Recovery),
     DeclareLost(LossDeclaration, Reply<()>),
@@ -85,7 +86,7 @@ pub(super) struct Edits {
 #[derive(Default)]
 pub(super) struct Requests {
     pub(super) table: Option<Table>,
-    pub(super) removals: Vec<u64>,
+    pub(super) removals: Vec<MemberId>,
 }
 
 impl Edit {
@@ -134,7 +135,7 @@ impl Edits {
     }
 
     /// Answers the calls that remove this member. A removed member never sees its removal in its own root group.
-    pub(super) fn answer_own(&mut self, own: u64) {
+    pub(super) fn answer_own(&mut self, own: MemberId) {
         let is_own =
             |call: &mut EditCall| matches!(&call.edit, Edit::Remove(removal, _) if removal.member() == own);
         for call in self.calls.extract_if(.., is_own) {

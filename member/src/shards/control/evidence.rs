@@ -6,6 +6,7 @@
 use super::context::Context;
 use crate::Refusal;
 use crate::rules::Rule;
+use crate::wire::ids::MemberId;
 use crate::wire::report::MemberReport;
 
 /// How a refusal names the operator as a witness.
@@ -17,7 +18,7 @@ pub(super) enum Liveness {
     /// This member has a recent report from the subject.
     Heard,
     /// This member has no recent report from the subject, but the witness with this id hears the subject.
-    HeardBy(u64),
+    HeardBy(MemberId),
     ReachedByOperator,
     /// No witness hears the subject, but some have not listened for long enough.
     Undecided,
@@ -55,9 +56,9 @@ impl<'a> Evidence<'a> {
     ) -> Result<Self, Refusal> {
         let Context { root, reports, .. } = context;
         if let Some((member, _)) = reports.iter().find(|(_, report)| !report.is_witness) {
-            return Err(Refusal::Outdated(root.membership.url_of(member).to_owned()));
+            return Err(Refusal::Outdated(root.membership.member_url(member).to_owned()));
         }
-        let voters = root.membership.voters();
+        let voters = root.membership.voting_members();
         let witnesses = voters.clone().filter(|id| reports.hears(*id)).count();
         if 2 * witnesses <= voters.count() && Rule::WitnessesAreMajority.holds() {
             return Err(Refusal::TooFewWitnesses);
@@ -65,15 +66,15 @@ impl<'a> Evidence<'a> {
         Ok(Self { context, probe })
     }
 
-    pub(super) fn liveness(&self, member: u64) -> Liveness {
+    pub(super) fn liveness(&self, member: MemberId) -> Liveness {
         let Context { root, reports, .. } = self.context;
-        let Some(info) = root.membership.members.get(&member) else { return Liveness::Removed };
+        let Some(info) = root.membership.member(member) else { return Liveness::Removed };
         if reports.hears(member) {
             return Liveness::Heard;
         }
         let mut testimony = Vec::new();
         for (witness, report) in self.witnesses() {
-            match report.unheard.iter().find(|it| it.member == member) {
+            match report.outage_of(member) {
                 Some(unheard) => testimony.push(unheard),
                 None => return Liveness::HeardBy(witness),
             }
@@ -91,14 +92,14 @@ impl<'a> Evidence<'a> {
     }
 
     /// True if the operator has reached this member. That is newer than any report, so waiting would not change it.
-    pub(super) fn has_operator_reached(&self, member: u64) -> bool {
-        let url = self.context.root.membership.members.get(&member).map(|info| &info.url);
+    pub(super) fn has_operator_reached(&self, member: MemberId) -> bool {
+        let url = self.context.root.membership.member(member).map(|info| &info.url);
         self.probe.zip(url).is_some_and(|(probe, url)| !probe.unreached.contains(url))
     }
 
     /// If a witness reaches the member, returns the URL of the member and the name of that witness.
-    pub(super) fn sighting(&self, member: u64) -> Option<(String, String)> {
-        let url = |id| self.context.root.membership.url_of(id).to_owned();
+    pub(super) fn sighting(&self, member: MemberId) -> Option<(String, String)> {
+        let url = |id| self.context.root.membership.member_url(id).to_owned();
         let witness = match self.liveness(member) {
             Liveness::Heard => url(self.context.own_id),
             Liveness::HeardBy(witness) => url(witness),
@@ -108,7 +109,7 @@ impl<'a> Evidence<'a> {
         Some((url(member), witness))
     }
 
-    fn witnesses(&self) -> impl Iterator<Item = (u64, &'a MemberReport)> {
+    fn witnesses(&self) -> impl Iterator<Item = (MemberId, &'a MemberReport)> {
         let own = self.context.own_id;
         let all = self.context.reports.iter();
         all.filter(move |(id, _)| *id == own || Rule::AllWitnessesAreAsked.holds())

@@ -8,10 +8,11 @@ use std::time::Duration;
 use super::context::{Context, Step};
 use super::evidence::{Evidence, Liveness, OperatorProbe};
 use crate::Refusal;
+use crate::wire::ids::MemberId;
 
 /// One call of `declare_lost`.
 pub(crate) struct LossDeclaration {
-    members: Vec<u64>,
+    members: Vec<MemberId>,
     probe: Option<OperatorProbe>,
     last_request: Option<RemovalRequest>,
 }
@@ -19,13 +20,13 @@ pub(crate) struct LossDeclaration {
 /// A request to the root group to remove a member.
 #[derive(Clone, Copy)]
 struct RemovalRequest {
-    member: u64,
+    member: MemberId,
     /// The time from which the request may be repeated.
     retry_at: Duration,
 }
 
 impl LossDeclaration {
-    pub(crate) const fn new(members: Vec<u64>, probe: Option<OperatorProbe>) -> Self {
+    pub(crate) const fn new(members: Vec<MemberId>, probe: Option<OperatorProbe>) -> Self {
         Self { members, probe, last_request: None }
     }
 
@@ -33,7 +34,7 @@ impl LossDeclaration {
     pub(super) fn step(&mut self, context: &Context<'_>, is_settled: bool) -> Step {
         let Context { config, root, now, .. } = context;
         let mut remaining = self.members.clone();
-        remaining.retain(|id| root.membership.members.contains_key(id));
+        remaining.retain(|id| root.membership.has_member(*id));
         let Some(&next) = remaining.first() else { return Step::Done };
 
         let evidence = match Evidence::gather(context, self.probe.as_ref()) {

@@ -9,11 +9,12 @@ use super::verdicts::Choice;
 use crate::Refusal;
 use crate::rules::Rule;
 use crate::shards::table::{Placed, Row};
+use crate::wire::ids::MemberId;
 
 /// One call of `rebuild`.
 pub(crate) struct Rebuild {
     shard: u16,
-    member: u64,
+    member: MemberId,
     /// The member's replica at the first step. The call never touches a successor of that replica.
     replica: Option<Placed>,
     /// The replica to copy, if the operator has named one. The same table has the choice and the rebuild.
@@ -21,7 +22,7 @@ pub(crate) struct Rebuild {
 }
 
 impl Rebuild {
-    pub(crate) const fn new(shard: u16, member: u64, source: Option<Choice>) -> Self {
+    pub(crate) const fn new(shard: u16, member: MemberId, source: Option<Choice>) -> Self {
         Self { shard, member, replica: None, source }
     }
 
@@ -41,7 +42,7 @@ impl Rebuild {
         }
         // A leader of the root group that is of 0.4.0 would forget that the directory must be kept.
         if let Some((outdated, _)) = reports.iter().find(|(_, report)| report.is_outdated()) {
-            return Step::Refused(Refusal::Outdated(root.membership.url_of(outdated).to_owned()));
+            return Step::Refused(Refusal::Outdated(root.membership.member_url(outdated).to_owned()));
         }
         if self.is_being_copied(row, replica, context) {
             return self.source.as_mut().map_or(Step::Done, |choice| choice.step(context, is_settled));
@@ -73,7 +74,7 @@ impl Rebuild {
     fn is_being_copied(&self, row: &Row, replica: Placed, Context { reports, .. }: &Context<'_>) -> bool {
         let leader = reports.leader_report(self.shard);
         row.has(replica.id)
-            && leader.is_some_and(|leader| !leader.voters.contains(&replica.id))
+            && leader.is_some_and(|leader| !leader.has_voter(replica.id))
             && reports.hears(replica.home)
             && reports.failure_of(self.shard, replica).is_none()
     }
@@ -88,7 +89,7 @@ impl Rebuild {
         let Some(leader) = reports.leader_report(self.shard) else { return false };
         let counts = |other: &&Placed| {
             **other != replica
-                && leader.ready.contains(&other.id)
+                && leader.is_ready(other.id)
                 && reports.hears(other.home)
                 && reports.failure_of(self.shard, **other).is_none()
         };

@@ -16,6 +16,7 @@ use crate::pending::Reply;
 use crate::rules::Rule;
 use crate::shards::health::member_reports::common_cause;
 use crate::shards::table::{Placed, RecoveryRecord, Row};
+use crate::wire::ids::MemberId;
 use crate::wire::report::Orphan;
 use crate::{Error, Refusal};
 
@@ -35,7 +36,7 @@ pub struct RecoveredShard {
 pub(crate) struct Recovery {
     shard: u16,
     /// The members whose replicas the operator has declared lost. That counts only for a replica that is troubled.
-    declared: Vec<u64>,
+    declared: Vec<MemberId>,
     probe: Option<OperatorProbe>,
     reply: Reply<RecoveredShard>,
     /// The version of the table when the call began. A recovery in a later table answers this call, whichever
@@ -60,7 +61,7 @@ struct Reachable<'a> {
 impl Recovery {
     pub(crate) const fn new(
         shard: u16,
-        declared: Vec<u64>,
+        declared: Vec<MemberId>,
         probe: Option<OperatorProbe>,
         reply: Reply<RecoveredShard>,
     ) -> Self {
@@ -85,12 +86,13 @@ impl Recovery {
             return self.decide(row, context, is_settled);
         }
         self.outcome = Some(RecoveredShard {
-            url: root.membership.url_of(record.survivor.home).to_owned(),
+            url: root.membership.member_url(record.survivor.home).to_owned(),
             last_term: record.last_term,
             last_index: record.last_index,
         });
-        let survivor_leads =
-            reports.leader_report(self.shard).is_some_and(|leader| leader.voters == [record.survivor.id]);
+        let survivor_leads = reports
+            .leader_report(self.shard)
+            .is_some_and(|leader| leader.voter_ids().eq([record.survivor.id]));
         if survivor_leads || !row.is_recovering { Step::Done } else { Step::Underway(None) }
     }
 
@@ -127,7 +129,7 @@ impl Recovery {
             return Step::refuse_if(is_settled, Refusal::NoSurvivor);
         };
         if is_impaired(survivor.home, context) && Rule::SurvivorCanFinish.holds() {
-            let url = context.root.membership.url_of(survivor.home).to_owned();
+            let url = context.root.membership.member_url(survivor.home).to_owned();
             return Step::refuse_if(is_settled, Refusal::SurvivorIsImpaired(url));
         }
         Step::propose(context.table, |table| {
@@ -159,7 +161,7 @@ pub(super) fn blame_failed_replicas(sources: Sources<'_>, context: &Context<'_>)
     }
     Some(Refusal::NeedsFailedReplicas {
         shard,
-        urls: failed.iter().map(|(home, _)| context.root.membership.url_of(*home).to_owned()).collect(),
+        urls: failed.iter().map(|(home, _)| context.root.membership.member_url(*home).to_owned()).collect(),
         cause: common_cause(failed.iter().map(|(_, failure)| *failure))?.to_owned(),
     })
 }
@@ -182,7 +184,8 @@ fn object_to_loss(
     if doubtful.iter().any(|home| evidence.liveness(*home) == Liveness::Undecided) {
         return Some(Step::RetryLater(Refusal::Changing));
     }
-    let silent = Vec::from_iter(doubtful.iter().map(|home| context.root.membership.url_of(*home).to_owned()));
+    let silent =
+        Vec::from_iter(doubtful.iter().map(|home| context.root.membership.member_url(*home).to_owned()));
     (!silent.is_empty()).then_some(Step::Refused(Refusal::MaybeCutOff(silent)))
 }
 
@@ -196,7 +199,7 @@ fn reachable_replicas<'a>(shard: u16, row: &Row, context: &Context<'a>) -> Vec<R
         }
         let is_troubled = report.is_troubled || failure.is_some();
         let mut logs = report.orphans.iter().chain(&report.empty);
-        let log = logs.find(|it| it.shard == u32::from(shard) && it.replica == placed.id);
+        let log = logs.find(|it| it.is_of(shard, placed.id));
         let takes_messages = row.retiring_recovery(placed.id).is_none();
         reachable.push(Reachable { placed, is_troubled, log, takes_messages });
     }
@@ -209,7 +212,7 @@ fn could_elect_leader(row: &Row, reachable: &[Reachable<'_>]) -> bool {
     let could_win = |candidate: &Orphan| {
         let would_vote = |voter: &&&Reachable<'_>| {
             let is_not_ahead = voter.log.is_none_or(|log| log.last_entry() <= candidate.last_entry());
-            candidate.voters.contains(&voter.placed.id) && is_not_ahead
+            candidate.has_voter(voter.placed.id) && is_not_ahead
         };
         let votes = active.iter().filter(would_vote).count();
         candidate.voters.contains(&candidate.replica) && 2 * votes > candidate.voters.len()
@@ -228,9 +231,9 @@ fn could_elect_leader(row: &Row, reachable: &[Reachable<'_>]) -> bool {
 
 /// True if the member would not get the table, or could not take the forced append. A recovery cannot be taken back, so the shard
 /// would wait for that member even after all others have returned.
-fn is_impaired(member: u64, context: &Context<'_>) -> bool {
+fn is_impaired(member: MemberId, context: &Context<'_>) -> bool {
     let report = context.reports.of(member).expect("the survivor's member is heard");
-    report.is_disk_full || report.unheard.iter().any(|it| it.member == context.root.leader)
+    report.is_disk_full || report.outage_of(MemberId(context.root.leader)).is_some()
 }
 
 /// The most up-to-date replica that has a log, and that does not differ if possible: all others will be copies of it. Among equal

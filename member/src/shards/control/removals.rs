@@ -11,11 +11,12 @@ use crate::Refusal;
 use crate::group::conf_change_requests::{MAJORITY_WAIT, MAJORITY_WAIT_TICKS};
 use crate::group::view::View;
 use crate::shards::health::reporter::describe;
+use crate::wire::ids::{MemberId, ReplicaId};
 use crate::wire::report::LeaderReport;
 
 /// One call of `remove`.
 pub(crate) struct Removal {
-    member: u64,
+    member: MemberId,
     /// The time at which the call is refused if there is still an obstacle, such as a missing majority.
     majority_deadline: Option<Duration>,
     /// The shards that have not shown a majority without the member in the current round of checks. A round lasts an election
@@ -27,7 +28,7 @@ pub(crate) struct Removal {
 }
 
 impl Removal {
-    pub(crate) const fn new(member: u64) -> Self {
+    pub(crate) const fn new(member: MemberId) -> Self {
         Self {
             member,
             majority_deadline: None,
@@ -37,14 +38,14 @@ impl Removal {
         }
     }
 
-    pub(super) const fn member(&self) -> u64 {
+    pub(super) const fn member(&self) -> MemberId {
         self.member
     }
 
     pub(super) fn step(&mut self, context: &Context<'_>) -> Step {
         let Context { config, table, root, now, .. } = *context;
         let member = self.member;
-        if !root.membership.members.contains_key(&member) {
+        if !root.membership.has_member(member) {
             return Step::Done;
         }
         if table.leaving.contains(&member) {
@@ -59,7 +60,7 @@ impl Removal {
         if self.replicas_left.is_some() {
             return Step::Refused(Refusal::Cancelled);
         }
-        if !root.membership.voters().any(|id| self.stays(id, context)) {
+        if !root.membership.voting_members().any(|id| self.stays(id, context)) {
             return Step::Refused(Refusal::LastVoter);
         }
         let wait = MAJORITY_WAIT.max(config.tick() * MAJORITY_WAIT_TICKS as u32);
@@ -75,7 +76,7 @@ impl Removal {
         }
     }
 
-    fn stays(&self, member: u64, context: &Context<'_>) -> bool {
+    fn stays(&self, member: MemberId, context: &Context<'_>) -> bool {
         member != self.member && !context.table.leaving.contains(&member)
     }
 
@@ -109,7 +110,7 @@ impl Removal {
     fn can_spare(&self, shard: u16, context: &Context<'_>) -> bool {
         let Context { config, table, registry, reports, now, .. } = *context;
         let Some(row) = table.row(shard) else { return false };
-        let stays = |id| row.replicas.iter().any(|it| it.id == id && self.stays(it.home, context));
+        let stays = |id| row.replicas.iter().any(|it| it.id == ReplicaId(id) && self.stays(it.home, context));
         if config.is_spread() {
             // A leader that has a majority now can add a replica at another member first.
             let can_replace = |leader: &LeaderReport| {
@@ -139,8 +140,8 @@ impl Removal {
 }
 
 /// Cancels a removal. That is too late once a table gives the member no replica, because the root group's leader then removes it.
-pub(super) fn cancel(member: u64, Context { config, table, root, .. }: &Context<'_>) -> Step {
-    if !root.membership.members.contains_key(&member) {
+pub(super) fn cancel(member: MemberId, Context { config, table, root, .. }: &Context<'_>) -> Step {
+    if !root.membership.has_member(member) {
         Step::Refused(Refusal::NotAMember)
     } else if !table.leaving.contains(&member) {
         Step::Done
@@ -153,11 +154,13 @@ pub(super) fn cancel(member: u64, Context { config, table, root, .. }: &Context<
 
 /// True if the root group has a majority among the members that stay. Its view is judged at its own time,
 /// because an old view has no leader.
-pub(super) fn has_root_majority(root: &View, stays: impl Fn(u64) -> bool) -> bool {
-    root.leader != raft::INVALID_ID && are_majority(&describe(0, root, None, root.time), stays)
+pub(super) fn has_root_majority(root: &View, stays: impl Fn(MemberId) -> bool) -> bool {
+    root.leader != raft::INVALID_ID
+        && are_majority(&describe(0, root, None, root.time), |id| stays(MemberId(id)))
 }
 
-/// True if the voters that stay, and that respond and keep up, are a majority of those that stay.
+/// True if the voters that stay, and that respond and keep up, are a majority of those that stay. `stays` gets the
+/// id of a node, because the group may be a shard or the root group.
 fn are_majority(leader: &LeaderReport, stays: impl Fn(u64) -> bool) -> bool {
     let count = |ids: &[u64]| ids.iter().filter(|id| stays(**id)).count();
     2 * count(&leader.ready) > count(&leader.voters)

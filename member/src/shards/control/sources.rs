@@ -14,6 +14,7 @@ use crate::apply::checks::Verdict;
 use crate::rules::Rule;
 use crate::shards::health::member_reports::MemberReports;
 use crate::shards::table::{Placed, Row};
+use crate::wire::ids::MemberId;
 
 /// The replicas of one shard, as the table and the reports describe them.
 #[derive(Clone, Copy)]
@@ -32,7 +33,7 @@ impl Sources<'_> {
     /// True if the replica is reported to have no state yet.
     pub(super) fn is_empty(self, replica: Placed) -> bool {
         let mut empty = self.reports.of(replica.home).into_iter().flat_map(|report| &report.empty);
-        empty.any(|it| it.shard == u32::from(self.shard) && it.replica == replica.id)
+        empty.any(|it| it.is_of(self.shard, replica.id))
     }
 
     /// True if the replica is getting the state of another one, or has got it and has not agreed with all the others since. It may
@@ -50,11 +51,11 @@ impl Sources<'_> {
 
     /// A replica that needs a snapshot from a leader that differs can never lead, and so is no source.
     pub(super) fn keeps_up(self, replica: Placed) -> bool {
-        self.reports.leader_report(self.shard).is_none_or(|leader| leader.ready.contains(&replica.id))
+        self.reports.leader_report(self.shard).is_none_or(|leader| leader.is_ready(replica.id))
     }
 
     /// True if some replicas differ, and no source is left once the member `without` has lost its replica.
-    pub(crate) fn lack_source(self, without: Option<u64>) -> bool {
+    pub(crate) fn lack_source(self, without: Option<MemberId>) -> bool {
         let is_source = |it: &Placed| {
             Some(it.home) != without
                 && self.runs(*it)
@@ -66,7 +67,7 @@ impl Sources<'_> {
     }
 
     /// True if the replica at this member must not be given up, because it may be the only right one.
-    pub(super) fn must_keep(self, member: u64) -> bool {
+    pub(super) fn must_keep(self, member: MemberId) -> bool {
         let has_state = |it: &Placed| it.home == member && self.reports.hears(member) && !self.is_empty(*it);
         self.row.replicas.iter().any(has_state)
             && self.lack_source(Some(member))

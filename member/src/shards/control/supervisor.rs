@@ -23,6 +23,7 @@ use crate::shards::storage::files::Holdings;
 use crate::shards::worker::traffic::{ShardEvent, WorkerInput};
 use crate::wire::command::{Command, Kind};
 use crate::wire::hello::Identity;
+use crate::wire::ids::MemberId;
 use crate::{Failure, ShardHealth, Sharded};
 
 /// A stop takes at most `Config::timeout` plus this many election timeouts, even if the journal hangs. Open calls are then dropped.
@@ -31,10 +32,10 @@ const STOP_ELECTIONS_MAX: u32 = 2;
 /// What the supervisor needs of its driver. No method waits.
 pub(crate) trait SupervisorPorts {
     fn now(&self) -> Now;
-    fn connectivity(&self, member: u64) -> Connectivity;
-    fn link_counters(&self, member: u64) -> LinkCounters;
+    fn connectivity(&self, member: MemberId) -> Connectivity;
+    fn link_counters(&self, member: MemberId) -> LinkCounters;
     /// The response is ignored, because the next report makes up for a lost one.
-    fn send_report(&mut self, member: u64, report: Bytes);
+    fn send_report(&mut self, member: MemberId, report: Bytes);
     /// Queues a task for the thread of the own logs.
     fn submit(&mut self, task: LogTask);
 }
@@ -45,7 +46,7 @@ pub(crate) struct Supervisor<S: Sharded> {
     submitter: Arc<Submitter>,
     coordinator: Coordinator,
     /// The id of this member in the root group.
-    own: u64,
+    own: MemberId,
     /// The data directory, for log lines.
     path: PathBuf,
     running_workers: usize,
@@ -64,7 +65,7 @@ impl<S: Sharded> Supervisor<S> {
         mut holdings: Holdings,
         path: PathBuf,
     ) -> Self {
-        let own = identity.id;
+        let own = MemberId(identity.id);
         let damaged = mem::take(&mut holdings.damaged);
         let coordinator = Coordinator::new(router.config(), identity, router.registry(), holdings);
         for (shard, failure) in damaged {
@@ -175,13 +176,13 @@ impl<S: Sharded> Supervisor<S> {
             }
             Directive::Remove(id, url) => {
                 if let Some(reply) = self.root.begin_call(0) {
-                    self.root.push(Input::ConfChange(ConfChangeRequest::RemoveId(id), url, reply));
+                    self.root.push(Input::ConfChange(ConfChangeRequest::RemoveId(id.0), url, reply));
                 }
             }
             Directive::Create(bases) => ports.submit(LogTask::Create(bases)),
             Directive::ForgetPart => ports.submit(LogTask::ForgetPart),
             Directive::Report(report) => {
-                for &member in root.membership.members.keys().filter(|member| **member != self.own) {
+                for member in root.membership.member_ids().filter(|member| *member != self.own) {
                     ports.send_report(member, report.clone());
                 }
             }

@@ -9,6 +9,7 @@ use super::sources::Sources;
 use crate::Refusal;
 use crate::apply::checks::Verdict;
 use crate::shards::table::Row;
+use crate::wire::ids::MemberId;
 
 /// One call that stores the result of a check.
 pub(crate) struct Judgment {
@@ -21,7 +22,7 @@ pub(crate) struct Judgment {
 /// One call that makes the replica at a member the only source of its shard.
 pub(crate) struct Choice {
     shard: u16,
-    member: u64,
+    member: MemberId,
     first_version: Option<u64>,
 }
 
@@ -42,7 +43,7 @@ impl Judgment {
 }
 
 impl Choice {
-    pub(crate) const fn new(shard: u16, member: u64) -> Self {
+    pub(crate) const fn new(shard: u16, member: MemberId) -> Self {
         Self { shard, member, first_version: None }
     }
 
@@ -61,18 +62,18 @@ impl Choice {
     pub(super) fn chosen_row(&self, sources: Sources<'_>, context: &Context<'_>) -> Result<Row, Refusal> {
         let Context { table, root, reports, .. } = context;
         if let Some((outdated, _)) = reports.iter().find(|(_, report)| !report.follows_verdicts) {
-            return Err(Refusal::Outdated(root.membership.url_of(outdated).to_owned()));
+            return Err(Refusal::Outdated(root.membership.member_url(outdated).to_owned()));
         }
         let at_member = sources.row.replicas.iter().find(|it| it.home == self.member);
         let chosen = *at_member.filter(|it| !sources.is_empty(**it)).ok_or(Refusal::NothingToRebuild)?;
         if !reports.hears(self.member) {
-            return Err(Refusal::ReplicaIsDown(root.membership.url_of(self.member).to_owned()));
+            return Err(Refusal::ReplicaIsDown(root.membership.member_url(self.member).to_owned()));
         }
         if let Some(failure) = reports.failure_of(self.shard, chosen) {
             return Err(Refusal::ShardFailed(failure.cause.clone()));
         }
         if !sources.keeps_up(chosen) {
-            return Err(Refusal::ReplicaIsBehind(root.membership.url_of(self.member).to_owned()));
+            return Err(Refusal::ReplicaIsBehind(root.membership.member_url(self.member).to_owned()));
         }
         let others = sources.row.listed().filter(|it| **it != chosen && !sources.is_empty(**it));
         let different = Vec::from_iter(others.map(|it| it.id));

@@ -10,6 +10,7 @@ use super::member_reports::MemberReports;
 use crate::group::clock::majority_time;
 use crate::group::time::{Now, Reading};
 use crate::rules::Rule;
+use crate::wire::ids::MemberId;
 use crate::wire::membership::Membership;
 
 /// Two clocks agree if they differ by at most this. That leaves room for the delay of a report.
@@ -20,7 +21,7 @@ pub(crate) struct ClusterClock {
     /// The clock on which a majority has last agreed. It runs on while too few members are heard.
     agreed: Option<Reading>,
     /// The members whose clocks disagree with a majority now.
-    wrong: Vec<u64>,
+    wrong: Vec<MemberId>,
     /// By this time the members that send reports have been heard. It is `None` while the root group has no known leader.
     reports_due_at: Option<Duration>,
 }
@@ -29,7 +30,7 @@ impl ClusterClock {
     pub(crate) fn review(&mut self, reports: &MemberReports, root: &Membership, now: Now) {
         let continued = |member, time| reports.continued(member, time);
         let mut clocks = Vec::new();
-        for (member, report) in reports.iter().filter(|(member, _)| root.is_voter(*member)) {
+        for (member, report) in reports.iter().filter(|(member, _)| root.is_voting_member(*member)) {
             clocks.extend(report.clock.map(|clock| (member, continued(member, clock))));
         }
         let agrees = |one: u64, other: u64| one.abs_diff(other) <= SKEW_MAX;
@@ -78,7 +79,7 @@ impl ClusterClock {
         stamp.or_else(|| self.agreed_time(now)).or_else(own)
     }
 
-    pub(crate) fn wrong_members(&self) -> &[u64] {
+    pub(crate) fn wrong_members(&self) -> &[MemberId] {
         &self.wrong
     }
 }
@@ -100,7 +101,7 @@ mod tests {
         let mut clock = ClusterClock::default();
         let now = Now { elapsed: Duration::ZERO, wall: 2 * HOUR };
         clock.review(&reports([report(2), report(10), report(10)]), &members(3), now);
-        assert_eq!((clock.time(now), clock.wrong_members()), (10 * HOUR, &[1][..]));
+        assert_eq!((clock.time(now), clock.wrong_members()), (10 * HOUR, &[MemberId(1)][..]));
 
         let later = Now { elapsed: Duration::from_micros(HOUR), wall: 3 * HOUR };
         clock.review(&reports([report(3), report(11)]), &members(3), later);

@@ -18,6 +18,7 @@ use crate::shards::control::context::Context;
 use crate::shards::control::planner::{self, Plan};
 use crate::shards::registry::ReplicaRegistry;
 use crate::shards::table::{Row, Table};
+use crate::wire::ids::{MemberId, ReplicaId};
 use crate::wire::membership::{Membership, replica_context};
 use crate::wire::report::{NAMED_REPLICAS_MAX, ReportedShardHealth};
 use crate::{Config, MoveObstacle, Problem};
@@ -34,7 +35,7 @@ pub(crate) struct ClusterView {
     pub(crate) summary: Option<ReportedShardHealth>,
     /// Why there is no first table.
     pub(crate) unplaced: Option<String>,
-    leaving: Vec<u64>,
+    leaving: Vec<MemberId>,
     pub(crate) unready: Option<Unready>,
     /// The size of the largest state of a local replica.
     snapshot_bytes: u64,
@@ -45,7 +46,7 @@ pub(crate) struct ClusterView {
 pub(crate) struct Findings<'a> {
     pub(crate) plan: &'a Plan,
     pub(crate) links: &'a BrokenLinks,
-    pub(crate) wrong_clocks: &'a [u64],
+    pub(crate) wrong_clocks: &'a [MemberId],
     pub(crate) stalled: &'a StalledMoves,
     pub(crate) unready: Option<Unready>,
 }
@@ -147,7 +148,9 @@ impl ClusterView {
         if config.is_spread() {
             describe_moves(&mut health, context, findings.plan);
             cluster_view.summary = (!findings.links.all().is_empty()).then(|| summarize(&health));
-            if let Some(summary) = findings.links.better_summary(context.own_id, root.leader, reports) {
+            if let Some(summary) =
+                findings.links.better_summary(context.own_id, MemberId(root.leader), reports)
+            {
                 adopt(&mut health, summary);
             }
             cluster_view.review_zones(&mut health, context);
@@ -157,8 +160,8 @@ impl ClusterView {
 
     fn review_zones(&mut self, health: &mut ShardHealth, Context { table, root, reports, .. }: &Context<'_>) {
         let root = &root.membership;
-        for (member, zone) in table.zones.iter().filter(|(member, _)| root.members.contains_key(member)) {
-            health.zones.push((root.url_of(*member).to_owned(), zone.clone()));
+        for (member, zone) in table.zones.iter().filter(|(member, _)| root.has_member(**member)) {
+            health.zones.push((root.member_url(*member).to_owned(), zone.clone()));
         }
         health.zones.sort();
         let problems = zones::problems(table, root);
@@ -185,7 +188,7 @@ impl ClusterView {
         root.log_bytes += registry.log_bytes();
         root.snapshot_bytes = root.snapshot_bytes.max(self.snapshot_bytes);
         for id in &self.leaving {
-            if let Some(member) = Arc::make_mut(&mut root.membership).members.get_mut(id) {
+            if let Some(member) = Arc::make_mut(&mut root.membership).members.get_mut(&id.0) {
                 member.is_leaving = true;
             }
         }
@@ -200,18 +203,18 @@ impl ClusterView {
         let mut membership = Membership::default();
         for replica in row.listed() {
             let is_voter = match leader {
-                Some((_, report)) if report.removed.contains(&replica.id) => continue,
-                Some((_, report)) => report.voters.contains(&replica.id),
+                Some((_, report)) if report.has_removed(replica.id) => continue,
+                Some((_, report)) => report.has_voter(replica.id),
                 None => row.joining.is_none_or(|joining| joining.id != replica.id),
             };
-            membership.add(replica.id, &replica_context(&table.url(replica.home), replica.home));
+            membership.add(replica.id.0, &replica_context(&table.url(replica.home), replica.home.0));
             if is_voter {
-                membership.promote(replica.id);
+                membership.promote(replica.id.0);
             }
             if let Some((member, report)) = leader
                 && member == replica.home
             {
-                view.leader = replica.id;
+                view.leader = replica.id.0;
                 view.can_lose_voter = report.can_lose_voter;
             }
         }
@@ -221,7 +224,7 @@ impl ClusterView {
 
 fn problems(context: &Context<'_>, findings: &Findings<'_>) -> Vec<Problem> {
     let Context { table, root, reports, .. } = context;
-    let url = |member: u64| root.membership.url_of(member).to_owned();
+    let url = |member: MemberId| root.membership.member_url(member).to_owned();
     let mut problems = differences(context);
     for &(one, other) in findings.links.all() {
         let mut urls = [url(one), url(other)];
@@ -245,7 +248,8 @@ fn problems(context: &Context<'_>, findings: &Findings<'_>) -> Vec<Problem> {
             let cause = failed.cause.clone();
             problems.push(if let Some(cause) = reports.failure_of_majority(shard, table) {
                 Problem::FailedShard { shard, cause }
-            } else if failed.is_arrival && !table.row(shard).is_some_and(|row| row.has_joined(failed.replica))
+            } else if failed.is_arrival
+                && !table.row(shard).is_some_and(|row| row.has_joined(failed.replica_id()))
             {
                 Problem::FailedMove { shard, url, cause }
             } else {
@@ -271,12 +275,12 @@ fn problems(context: &Context<'_>, findings: &Findings<'_>) -> Vec<Problem> {
 /// The replicas that differ, also at members that are down, and their shards that have no source left.
 fn differences(context: &Context<'_>) -> Vec<Problem> {
     let Context { table, root, reports, .. } = context;
-    let mut by_member = BTreeMap::<u64, BTreeMap<u16, u64>>::new();
+    let mut by_member = BTreeMap::<MemberId, BTreeMap<u16, u64>>::new();
     for (member, report) in reports.iter().filter(|(_, report)| !report.different.is_empty()) {
         by_member.insert(member, report.different.iter().map(|it| (it.shard as u16, it.index)).collect());
     }
     for (row, shard) in table.shards.iter().zip(0..).filter(|(row, _)| !row.different.is_empty()) {
-        for replica in row.replicas.iter().filter(|it| root.membership.members.contains_key(&it.home)) {
+        for replica in row.replicas.iter().filter(|it| root.membership.has_member(it.home)) {
             if let Some(index) = row.difference(replica.id) {
                 by_member.entry(replica.home).or_default().insert(shard, index);
             }
@@ -288,7 +292,7 @@ fn differences(context: &Context<'_>) -> Vec<Problem> {
     for (member, differences) in by_member {
         shards.extend(differences.keys().copied());
         for (shard, index) in differences.into_iter().take(NAMED_REPLICAS_MAX) {
-            let url = root.membership.url_of(member).to_owned();
+            let url = root.membership.member_url(member).to_owned();
             problems.push(Problem::DifferentReplica { shard: Some(shard), url, index });
         }
     }
@@ -305,7 +309,7 @@ fn describe_moves(health: &mut ShardHealth, context: &Context<'_>, plan: &Plan) 
     health.moves_left = plan.moves_left.max(health.moving.len());
     health.obstacle = plan.obstacle;
     health.absent =
-        table.absent.iter().filter_map(|id| Some(root.membership.members.get(id)?.url.clone())).collect();
+        table.absent.iter().filter_map(|id| Some(root.membership.member(*id)?.url.clone())).collect();
     health.absent.sort();
     let suspension = Some(table.suspended_until).filter(|until| clock.time(now) < *until);
     health.suspended_until = suspension.map(|until| UNIX_EPOCH + Duration::from_micros(until));
@@ -346,7 +350,7 @@ fn quorum_from_view(view: &View, row: Option<&Row>, now: Duration) -> Quorum {
         voters: membership.members.len(),
         ready: ready_voters(view, now).count(),
         is_placed: row
-            .is_some_and(|row| is_whole(row) && row.replicas.iter().all(|it| membership.is_voter(it.id))),
+            .is_some_and(|row| is_whole(row) && row.replicas.iter().all(|it| membership.is_voter(it.id.0))),
         can_lose_voter: view.can_lose_voter && !view.is_late(now),
     }
 }
@@ -358,7 +362,7 @@ fn quorum_from_reports(
     Context { config, table, reports, .. }: &Context<'_>,
 ) -> Option<Quorum> {
     let (leader, report) = reports.leader(shard)?;
-    let is_heard = |id: &u64| row.listed().all(|it| it.id != *id || reports.hears(it.home));
+    let is_heard = |id: &u64| row.listed().all(|it| it.id != ReplicaId(*id) || reports.hears(it.home));
     Some(Quorum {
         voters: report.voters.len(),
         ready: report.ready.iter().filter(|id| is_heard(id)).count(),
@@ -375,7 +379,7 @@ fn quorum_from_reports(
 /// must only have started.
 pub(crate) fn awaited(
     config: &Config,
-    own: u64,
+    own: MemberId,
     registry: &ReplicaRegistry,
     table: &Table,
     root: &Membership,

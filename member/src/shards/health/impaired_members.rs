@@ -8,17 +8,18 @@ use super::move_progress::StalledMoves;
 use crate::group::impairment::slow_among;
 use crate::rules::Rule;
 use crate::shards::table::Table;
+use crate::wire::ids::MemberId;
 
 /// One broken link makes no member impaired, because each of its ends can still follow the leaders at the other members.
 const BROKEN_LINKS_MIN: usize = 2;
 
-pub(super) fn slow(reports: &MemberReports) -> Vec<u64> {
+pub(super) fn slow(reports: &MemberReports) -> Vec<MemberId> {
     slow_among(reports.iter().filter_map(|(member, report)| Some((member, report.delay()?))).collect())
 }
 
 /// The members that are slow, whose state machine hangs, or that have broken links to at least half of the others. They get a new
 /// replica only in a repair, and only if no other member can take it.
-pub(crate) fn impaired(reports: &MemberReports, links: &BrokenLinks) -> BTreeSet<u64> {
+pub(crate) fn impaired(reports: &MemberReports, links: &BrokenLinks) -> BTreeSet<MemberId> {
     if !Rule::ImpairedMemberIsAvoided.holds() {
         return BTreeSet::new();
     }
@@ -37,23 +38,24 @@ pub(crate) fn impaired(reports: &MemberReports, links: &BrokenLinks) -> BTreeSet
 pub(crate) fn failing(
     table: &Table,
     reports: &MemberReports,
-    impaired: &BTreeSet<u64>,
+    impaired: &BTreeSet<MemberId>,
     stalled: &StalledMoves,
-) -> BTreeSet<u64> {
+) -> BTreeSet<MemberId> {
     if !Rule::FailingMemberIsReplaced.holds() {
         return BTreeSet::new();
     }
     let hung = reports.iter().filter(|(_, report)| report.is_disk_hung).map(|(member, _)| member);
-    let fails = |member: &u64| stalled.avoided.contains(member) || has_lagging_voter(table, reports, *member);
+    let fails =
+        |member: &MemberId| stalled.avoided.contains(member) || has_lagging_voter(table, reports, *member);
     hung.chain(impaired.iter().copied().filter(fails)).collect()
 }
 
 /// Only the shards whose majority keeps up count. A write that hangs at all replicas is the fault of no member.
-fn has_lagging_voter(table: &Table, reports: &MemberReports, member: u64) -> bool {
+fn has_lagging_voter(table: &Table, reports: &MemberReports, member: MemberId) -> bool {
     table.shards.iter().zip(0..).any(|(row, shard)| {
         let Some(leader) = reports.leader_report(shard).filter(|it| it.has_majority()) else { return false };
         let mut replicas = row.replicas.iter().filter(|replica| replica.home == member);
-        replicas.any(|replica| leader.voters.contains(&replica.id) && !leader.ready.contains(&replica.id))
+        replicas.any(|replica| leader.has_voter(replica.id) && !leader.is_ready(replica.id))
     })
 }
 
@@ -67,7 +69,7 @@ mod tests {
     /// One shard has a replica at each of three members, and its leader at the first. The state machine of the third hangs.
     fn failing_with(ready: &[usize]) -> Vec<u64> {
         let mut row = Row::default();
-        let voters = Vec::from_iter((1..=3).map(|member| row.add(member)));
+        let voters = Vec::from_iter((1..=3).map(|member| row.add(MemberId(member)).0));
         let table = Table { shards: vec![row], ..Table::default() };
         let ready = ready.iter().map(|member| voters[member - 1]).collect();
         let leader = LeaderReport { voters, ready, ..LeaderReport::default() };
@@ -77,8 +79,8 @@ mod tests {
             MemberReport { is_state_hung: true, ..MemberReport::default() },
         ]);
         let impaired = impaired(&reports, &BrokenLinks::default());
-        assert_eq!(impaired, BTreeSet::from([3]));
-        Vec::from_iter(failing(&table, &reports, &impaired, &StalledMoves::default()))
+        assert_eq!(impaired, BTreeSet::from([MemberId(3)]));
+        failing(&table, &reports, &impaired, &StalledMoves::default()).iter().map(|id| id.0).collect()
     }
 
     #[test]

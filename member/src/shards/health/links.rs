@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::member_reports::MemberReports;
 use crate::MEMBERS_MAX;
 use crate::rules::Rule;
+use crate::wire::ids::MemberId;
 use crate::wire::membership::Membership;
 use crate::wire::report::ReportedShardHealth;
 
@@ -13,7 +14,7 @@ use crate::wire::report::ReportedShardHealth;
 const LINKS_MAX: usize = MEMBERS_MAX;
 
 /// The ids of two members, the lower one first.
-pub(super) type Link = (u64, u64);
+pub(super) type Link = (MemberId, MemberId);
 
 #[derive(Default)]
 pub(crate) struct BrokenLinks {
@@ -32,13 +33,11 @@ impl BrokenLinks {
         patience: Duration,
         now: Duration,
     ) {
-        let is_running = |member: &u64| reports.hears(*member) || reports.is_heard_by_other(*member);
-        let running = Vec::from_iter(root.voters().filter(is_running));
+        let is_running = |member: &MemberId| reports.hears(*member) || reports.is_heard_by_other(*member);
+        let running = Vec::from_iter(root.voting_members().filter(is_running));
         let mut links = BTreeSet::new();
-        for (listener, report) in
-            reports.iter().filter(|(id, report)| root.is_voter(*id) && !report.heard.is_empty())
-        {
-            for &unheard in running.iter().filter(|member| report.heard.binary_search(member).is_err()) {
+        for (listener, report) in reports.iter().filter(|(id, _)| root.is_voting_member(*id)) {
+            for &unheard in running.iter().filter(|member| !report.hears(**member)) {
                 links.insert((listener.min(unheard), listener.max(unheard)));
             }
         }
@@ -56,15 +55,15 @@ impl BrokenLinks {
         &self.confirmed
     }
 
-    pub(super) fn count_at(&self, member: u64) -> usize {
+    pub(super) fn count_at(&self, member: MemberId) -> usize {
         self.confirmed.iter().filter(|(one, other)| *one == member || *other == member).count()
     }
 
     /// If the member `own` is at a broken link, returns the health from a member that hears more, preferably the root group's leader.
     pub(super) fn better_summary<'a>(
         &self,
-        own: u64,
-        root_leader: u64,
+        own: MemberId,
+        root_leader: MemberId,
         reports: &'a MemberReports,
     ) -> Option<&'a ReportedShardHealth> {
         if self.count_at(own) == 0 || !Rule::CutOffMemberAsksOthers.holds() {
@@ -79,12 +78,11 @@ impl BrokenLinks {
 }
 
 /// The number of voters that the member `own` does not hear, or that do not hear it. A member that is down counts at all others.
-pub(crate) fn count_unreachable(own: u64, reports: &MemberReports, root: &Membership) -> u8 {
-    let hears = |listener: u64, speaker: u64| {
-        reports.of(listener).is_some_and(|it| it.heard.is_empty() || it.heard.binary_search(&speaker).is_ok())
-    };
-    let is_reachable = |member: &u64| hears(*member, own) && hears(own, *member);
-    root.voters().filter(|member| *member != own && !is_reachable(member)).count() as u8
+pub(crate) fn count_unreachable(own: MemberId, reports: &MemberReports, root: &Membership) -> u8 {
+    let hears =
+        |listener: MemberId, speaker: MemberId| reports.of(listener).is_some_and(|it| it.hears(speaker));
+    let is_reachable = |member: &MemberId| hears(*member, own) && hears(own, *member);
+    root.voting_members().filter(|member| *member != own && !is_reachable(member)).count() as u8
 }
 
 #[cfg(test)]
@@ -111,15 +109,15 @@ mod tests {
         // Member 3 is behind the link, and member 4 is down.
         let at_first = reports([hearing(&[1, 2]), hearing(&[1, 2, 3])]);
         assert_eq!(broken(&at_first, PATIENCE / 2), []);
-        assert_eq!(broken(&at_first, PATIENCE), [(1, 3)]);
-        assert_eq!(count_unreachable(1, &at_first, &members(4)), 2);
+        assert_eq!(broken(&at_first, PATIENCE), [(MemberId(1), MemberId(3))]);
+        assert_eq!(count_unreachable(MemberId(1), &at_first, &members(4)), 2);
     }
 
     #[test]
     fn a_link_that_fails_in_one_direction_counts_at_both_ends() {
         let all = [1, 2, 3, 4];
         let heard = reports([hearing(&all), hearing(&[2, 3, 4]), hearing(&all), hearing(&[])]);
-        assert_eq!(broken(&heard, PATIENCE), [(1, 2)]);
-        assert_eq!([1, 3].map(|own| count_unreachable(own, &heard, &members(4))), [1, 0]);
+        assert_eq!(broken(&heard, PATIENCE), [(MemberId(1), MemberId(2))]);
+        assert_eq!([1, 3].map(|own| count_unreachable(MemberId(own), &heard, &members(4))), [1, 0]);
     }
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use crate::Config;
 use crate::limits::{ELECTION_TICKS, RECENT_TICKS};
 use crate::shards::table::{Placed, Table};
+use crate::wire::ids::MemberId;
 use crate::wire::relay::Route;
 use crate::wire::report::{FailedReplica, LeaderReport, MemberReport};
 
@@ -14,19 +15,19 @@ use crate::wire::report::{FailedReplica, LeaderReport, MemberReport};
 pub(super) const REPORT_TICKS: u32 = 3;
 
 /// The last report of each member, with its time of arrival. The coordinator drops the reports of former members.
-pub(crate) type LastReports = BTreeMap<u64, (Duration, Arc<MemberReport>)>;
+pub(crate) type LastReports = BTreeMap<MemberId, (Duration, Arc<MemberReport>)>;
 
 /// What this member knows about all members at one time.
 #[derive(Default)]
 pub(crate) struct MemberReports {
     /// The reports that have arrived within an election timeout, including this member's own. Their senders count as heard.
-    heard: BTreeMap<u64, Arc<MemberReport>>,
+    heard: BTreeMap<MemberId, Arc<MemberReport>>,
     /// The time since each of these reports arrived.
-    ages: BTreeMap<u64, Duration>,
+    ages: BTreeMap<MemberId, Duration>,
     /// The heard members whose next report is overdue.
-    late: Vec<u64>,
+    late: Vec<MemberId>,
     /// The members that this member does not hear, and that another one does.
-    heard_by_others: BTreeSet<u64>,
+    heard_by_others: BTreeSet<MemberId>,
     /// For each shard, the leader with the highest term.
     leaders: Vec<Option<LeaderLocation>>,
 }
@@ -34,7 +35,7 @@ pub(crate) struct MemberReports {
 /// Where `heard` has the report of a shard's leader.
 #[derive(Clone, Copy)]
 struct LeaderLocation {
-    member: u64,
+    member: MemberId,
     /// The index in [`MemberReport::led`].
     index: usize,
 }
@@ -68,12 +69,12 @@ impl MemberReports {
         }
         let listed = reports.heard.values().flat_map(|report| &report.heard);
         reports.heard_by_others =
-            listed.copied().filter(|member| !reports.heard.contains_key(member)).collect();
+            listed.copied().map(MemberId).filter(|member| !reports.heard.contains_key(member)).collect();
         reports
     }
 
     /// The member that leads a shard, and its report on that shard.
-    pub(crate) fn leader(&self, shard: u16) -> Option<(u64, &LeaderReport)> {
+    pub(crate) fn leader(&self, shard: u16) -> Option<(MemberId, &LeaderReport)> {
         let LeaderLocation { member, index } = (*self.leaders.get(usize::from(shard))?)?;
         Some((member, &self.heard[&member].led[index]))
     }
@@ -87,12 +88,12 @@ impl MemberReports {
     }
 
     pub(crate) fn route(&self, shard: u16) -> Option<Route> {
-        self.leader(shard).map(|(member, leader)| Route { term: leader.term, member })
+        self.leader(shard).map(|(member, leader)| Route::new(leader.term, member))
     }
 
     /// The report of this replica's failure, if its member is heard.
     pub(crate) fn failure_of(&self, shard: u16, replica: Placed) -> Option<&FailedReplica> {
-        self.of(replica.home)?.failure(shard).filter(|failed| failed.replica == replica.id)
+        self.of(replica.home)?.failure(shard).filter(|failed| failed.replica_id() == replica.id)
     }
 
     /// Returns the cause if the shard has no leader, and its replicas that have not failed are no majority.
@@ -106,12 +107,12 @@ impl MemberReports {
     }
 
     /// True if a report of this member has arrived within an election timeout.
-    pub(crate) fn hears(&self, member: u64) -> bool {
+    pub(crate) fn hears(&self, member: MemberId) -> bool {
         self.heard.contains_key(&member)
     }
 
     /// True if only other members hear this one.
-    pub(crate) fn is_heard_by_other(&self, member: u64) -> bool {
+    pub(crate) fn is_heard_by_other(&self, member: MemberId) -> bool {
         self.heard_by_others.contains(&member)
     }
 
@@ -121,22 +122,22 @@ impl MemberReports {
     }
 
     /// What a clock shows now that has shown `time` in the report of a heard member. Both are in microseconds.
-    pub(super) fn continued(&self, member: u64, time: u64) -> u64 {
+    pub(super) fn continued(&self, member: MemberId, time: u64) -> u64 {
         time.saturating_add(self.ages[&member].as_micros() as u64)
     }
 
     /// The report of a member, if that member is heard.
-    pub(crate) fn of(&self, member: u64) -> Option<&MemberReport> {
+    pub(crate) fn of(&self, member: MemberId) -> Option<&MemberReport> {
         self.heard.get(&member).map(Arc::as_ref)
     }
 
     /// The heard members and their reports, in the order of their ids.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (u64, &MemberReport)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (MemberId, &MemberReport)> {
         self.heard.iter().map(|(member, report)| (*member, report.as_ref()))
     }
 
     /// True if the report of a member is recent enough to vouch for the health of the shards that it leads.
-    pub(super) fn is_fresh(&self, member: u64) -> bool {
+    pub(super) fn is_fresh(&self, member: MemberId) -> bool {
         self.hears(member) && !self.late.contains(&member)
     }
 }

@@ -10,6 +10,7 @@ use super::member_reports::MemberReports;
 use crate::Config;
 use crate::rules::Rule;
 use crate::shards::table::{Row, Table};
+use crate::wire::ids::{MemberId, ReplicaId};
 use crate::wire::report::Stage;
 
 /// A move counts as stalled after this many election timeouts without progress. If its target is impaired, it is given up then.
@@ -28,7 +29,7 @@ pub(crate) struct MoveTracker {
     moves: BTreeMap<u16, Move>,
     records: BTreeMap<StageKey, Record>,
     /// When each member was last the target of a stalled move.
-    stalled_at: BTreeMap<u64, Duration>,
+    stalled_at: BTreeMap<MemberId, Duration>,
 }
 
 struct Move {
@@ -39,14 +40,14 @@ struct Move {
 /// The parts of a row that change with each step of a move.
 #[derive(Clone, Copy, PartialEq)]
 struct MoveStep {
-    next_id: u64,
+    next_id: ReplicaId,
     is_joining: bool,
     retired: usize,
 }
 
 #[derive(Clone, Copy, Eq, Ord, PartialEq, PartialOrd)]
 struct StageKey {
-    member: u64,
+    member: MemberId,
     shard: u32,
     stage: Stage,
 }
@@ -63,7 +64,7 @@ pub(crate) struct StalledMoves {
     /// Those of the `shards` whose new replica must be given up.
     pub(crate) abandoned: Vec<u16>,
     /// The members that should get a new replica only if no other member can take it.
-    pub(crate) avoided: Vec<u64>,
+    pub(crate) avoided: Vec<MemberId>,
 }
 
 impl MoveTracker {
@@ -73,7 +74,7 @@ impl MoveTracker {
         config: &Config,
         table: &Table,
         reports: &MemberReports,
-        impaired: &BTreeSet<u64>,
+        impaired: &BTreeSet<MemberId>,
         now: Duration,
     ) -> StalledMoves {
         let stall_time = config.election_timeout * STALL_ELECTIONS;
@@ -159,8 +160,8 @@ mod tests {
     /// the move counts as stalled, and at which it is given up.
     fn times(shard: u32, received: impl Fn(u64) -> u64) -> [Option<u64>; 2] {
         let mut row = Row::default();
-        row.add(1);
-        row.joining = Some(Joining { id: row.add(2), replaces: None });
+        row.add(MemberId(1));
+        row.joining = Some(Joining { id: row.add(MemberId(2)), replaces: None });
         let table = Table { shards: vec![row], ..Table::default() };
         let leader = MemberReport { led: vec![LeaderReport::default()], ..MemberReport::default() };
         let mut tracker = MoveTracker::default();

@@ -62,7 +62,7 @@ impl ReplicaReadiness {
         let is_short = |row: &&Row| {
             let homes = row.replicas.iter().map(|replica| replica.home);
             let mut homes =
-                homes.filter(|home| members.contains_key(home) && row.joining_home() != Some(*home));
+                homes.filter(|home| root.membership.has_member(*home) && row.joining_home() != Some(*home));
             homes.clone().count() < replicas.min(members.len()) && !homes.any(|home| home == *own_id)
         };
         table.shards.iter().filter(is_short).count()

@@ -13,6 +13,7 @@ use crate::limits::ELECTION_TICKS;
 use crate::shards::registry::{ReplicaInfo, ReplicaRegistry};
 use crate::shards::storage::part::Part;
 use crate::shards::table::{Row, Table};
+use crate::wire::ids::MemberId;
 use crate::wire::report::{
     DifferentReplica, FailedReplica, LeaderReport, MemberReport, NAMED_REPLICAS_MAX, Orphan, Stage,
     StageProgress,
@@ -92,7 +93,7 @@ pub(crate) fn report(
             let (last_term, last_index) = view.last_durable_entry;
             report.orphans.push(Orphan {
                 shard: shard.into(),
-                replica,
+                replica: replica.0,
                 last_term,
                 last_index,
                 voters: view.membership.voters().collect(),
@@ -110,7 +111,7 @@ fn add_findings(report: &mut MemberReport, shard: u16, info: &ReplicaInfo) {
         let is_named = report.failed.len() < NAMED_REPLICAS_MAX;
         report.failed.push(FailedReplica {
             shard,
-            replica: failure.replica,
+            replica: failure.replica.0,
             cause: if is_named { failure.cause.clone() } else { String::new() },
             is_damaged: failure.damage.is_some(),
             is_arrival: failure.is_arrival,
@@ -144,14 +145,14 @@ fn stages(shard: u16, info: &ReplicaInfo) -> impl Iterator<Item = StageProgress>
 }
 
 /// The replicas that the table places at the member `own`, and that are not created yet or still wait for their first snapshot.
-pub(crate) fn empty_replicas(registry: &ReplicaRegistry, table: &Table, own: u64) -> Vec<Orphan> {
+pub(crate) fn empty_replicas(registry: &ReplicaRegistry, table: &Table, own: MemberId) -> Vec<Orphan> {
     let mut empty = Vec::new();
     for (row, shard) in table.shards.iter().zip(0..) {
         let Some(placed) = row.listed().find(|replica| replica.home == own) else { continue };
         let info = registry.replica(shard);
         let awaits_snapshot = info.running().is_some_and(|(_, view)| view.membership.members.is_empty());
         if info.id() != Some(placed.id) || awaits_snapshot {
-            empty.push(Orphan { shard: shard.into(), replica: placed.id, ..Orphan::default() });
+            empty.push(Orphan { shard: shard.into(), replica: placed.id.0, ..Orphan::default() });
         }
     }
     empty
@@ -159,7 +160,7 @@ pub(crate) fn empty_replicas(registry: &ReplicaRegistry, table: &Table, own: u64
 
 /// Describes a group's voters as in a leader's report. A follower's view has most of these facts too.
 pub(crate) fn describe(shard: u16, view: &View, row: Option<&Row>, now: Duration) -> LeaderReport {
-    let retired = row.iter().flat_map(|row| &row.retired).map(|replica| replica.id);
+    let retired = row.iter().flat_map(|row| &row.retired).map(|replica| replica.id.0);
     LeaderReport {
         shard: shard.into(),
         term: view.term,

@@ -8,6 +8,7 @@ use crate::Config;
 use crate::rules::Rule;
 use crate::shards::control::planner::suggests_partition;
 use crate::shards::table::Table;
+use crate::wire::ids::MemberId;
 use crate::wire::membership::Membership;
 
 /// A replica move is cancelled when its target has been silent for this many election timeouts, or for
@@ -16,7 +17,7 @@ const TARGET_ELECTIONS_MAX: u32 = 10;
 
 #[derive(Default)]
 pub(crate) struct SilenceTracker {
-    members: BTreeMap<u64, LastSigns>,
+    members: BTreeMap<MemberId, LastSigns>,
     /// When a partition was last suspected. This member may have been the one that was cut off, so
     /// `replace_after` counts from then.
     last_partition: Duration,
@@ -32,8 +33,8 @@ struct LastSigns {
 
 /// The members whose time is up, for the fields of the same names in a [`Situation`](crate::shards::control::planner::Situation).
 pub(crate) struct Timeouts {
-    pub(crate) silent: Vec<u64>,
-    pub(crate) overdue: Vec<u64>,
+    pub(crate) silent: Vec<MemberId>,
+    pub(crate) overdue: Vec<MemberId>,
 }
 
 impl SilenceTracker {
@@ -44,7 +45,7 @@ impl SilenceTracker {
         table: &Table,
         root: &Membership,
         reports: &MemberReports,
-        failing: &BTreeSet<u64>,
+        failing: &BTreeSet<MemberId>,
         now: Duration,
     ) -> Timeouts {
         self.track_members(table, root, reports, failing, now);
@@ -67,11 +68,11 @@ impl SilenceTracker {
         table: &Table,
         root: &Membership,
         reports: &MemberReports,
-        failing: &BTreeSet<u64>,
+        failing: &BTreeSet<MemberId>,
         now: Duration,
     ) {
-        self.members.retain(|member, _| root.members.contains_key(member));
-        for &member in root.members.keys() {
+        self.members.retain(|member, _| root.has_member(*member));
+        for member in root.member_ids() {
             let last = self.members.entry(member).or_insert(LastSigns { heard: now, worked: now });
             if reports.hears(member) {
                 last.heard = now;

@@ -9,6 +9,7 @@ use std::time::Duration;
 use super::member_reports::MemberReports;
 use crate::Config;
 use crate::rules::Rule;
+use crate::wire::ids::MemberId;
 
 /// A timeout counts if the member has been heard for this long, which is the transport's read timeout. Otherwise the member may have
 /// been paused or cut off as a whole.
@@ -41,7 +42,7 @@ struct Contact {
 
 #[derive(Default)]
 pub(crate) struct UnreliableLinks {
-    contacts: BTreeMap<u64, Contact>,
+    contacts: BTreeMap<MemberId, Contact>,
     observed_at: Duration,
 }
 
@@ -51,7 +52,7 @@ impl UnreliableLinks {
         &mut self,
         config: &Config,
         reports: &MemberReports,
-        counters_of: impl Fn(u64) -> LinkCounters,
+        counters_of: impl Fn(MemberId) -> LinkCounters,
         now: Duration,
     ) {
         // A member that was paused has caused the failures of that time itself.
@@ -67,7 +68,7 @@ impl UnreliableLinks {
         }
     }
 
-    pub(crate) fn contains(&self, member: u64) -> bool {
+    pub(crate) fn contains(&self, member: MemberId) -> bool {
         let is_unreliable =
             |it: &Contact| it.timed_out_at.is_some() || it.lost_probes_in_row >= LOST_PROBES_MIN;
         self.contacts.get(&member).is_some_and(is_unreliable) && Rule::UnreliableLinkIsBroken.holds()
@@ -101,7 +102,7 @@ mod tests {
         let mut links = UnreliableLinks::default();
         let is_unreliable = |second: &u64| {
             links.observe(&config(), &heard, |_| counters(*second), Duration::from_secs(*second));
-            links.contains(1)
+            links.contains(MemberId(1))
         };
         seconds.filter(is_unreliable).collect()
     }

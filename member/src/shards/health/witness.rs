@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use crate::Config;
 use crate::rules::Rule;
+use crate::wire::ids::MemberId;
 use crate::wire::report::Unheard;
 
 /// A member counts as stopped after its host has refused all connections for this time, and for `STOP_ELECTIONS_MIN` election
@@ -41,7 +42,7 @@ struct Outage {
 
 #[derive(Default)]
 pub(crate) struct Witness {
-    outages: BTreeMap<u64, Outage>,
+    outages: BTreeMap<MemberId, Outage>,
     observed_at: Duration,
 }
 
@@ -59,7 +60,7 @@ impl Witness {
     pub(crate) fn observe(
         &mut self,
         config: &Config,
-        others: impl Iterator<Item = (u64, Connectivity)>,
+        others: impl Iterator<Item = (MemberId, Connectivity)>,
         now: Duration,
     ) -> Vec<Unheard> {
         // A member that was paused has not listened, so that time is no evidence.
@@ -81,10 +82,10 @@ impl Witness {
         self.outages = outages;
 
         let has_lasted = |since: Duration, time| now >= since + time || !Rule::OutageMustLast.holds();
-        let testify = |(member, outage): (&u64, &Outage)| {
+        let testify = |(member, outage): (&MemberId, &Outage)| {
             let is_stopped = outage.refused_since.is_some_and(|since| has_lasted(since, stop_time(config)));
             let is_silent = is_stopped || has_lasted(outage.began, silence_time(config));
-            Unheard { member: *member, is_silent, is_stopped }
+            Unheard { member: member.0, is_silent, is_stopped }
         };
         self.outages.iter().map(testify).collect()
     }
@@ -104,8 +105,11 @@ mod tests {
         let config = Config::new("shop", "http://a:1", ["http://b:1"]);
         let mut testimony = Vec::new();
         for second in seconds {
-            testimony =
-                witness.observe(&config, [(2, connectivity)].into_iter(), Duration::from_secs(second));
+            testimony = witness.observe(
+                &config,
+                [(MemberId(2), connectivity)].into_iter(),
+                Duration::from_secs(second),
+            );
         }
         testimony.first().map(|it| (it.is_silent, it.is_stopped))
     }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::Problem;
 use crate::shards::table::{Row, Table};
+use crate::wire::ids::MemberId;
 use crate::wire::membership::Membership;
 
 /// Returns nothing if no member has a zone.
@@ -16,13 +17,13 @@ pub(super) fn problems(table: &Table, root: &Membership) -> Vec<Problem> {
     // A member that has never reported has no replicas, and its zone is not known yet.
     for member in table.members.iter().filter(|id| !table.zones.contains_key(id) && table.count_at(**id) > 0)
     {
-        problems.push(Problem::MissingZone(root.url_of(*member).to_owned()));
+        problems.push(Problem::MissingZone(root.member_url(*member).to_owned()));
     }
     for &zone in &zones {
         for other in zones.iter().filter(|other| zone < **other && zone.eq_ignore_ascii_case(other)) {
             problems.push(Problem::SimilarZones(zone.clone(), String::clone(other)));
         }
-        if !survives(table, zone, root.voters(), |_| true) {
+        if !survives(table, zone, root.voting_members(), |_| true) {
             problems.push(Problem::ZoneHoldsRootGroup(zone.clone()));
         }
     }
@@ -39,18 +40,22 @@ fn holding_zones<'a>(table: &'a Table, row: &'a Row) -> impl Iterator<Item = &'a
 }
 
 /// True if the members of the root group that run would be a majority without any one zone.
-pub(super) fn root_survives_each(table: &Table, root: &Membership, is_running: impl Fn(u64) -> bool) -> bool {
+pub(super) fn root_survives_each(
+    table: &Table,
+    root: &Membership,
+    is_running: impl Fn(MemberId) -> bool,
+) -> bool {
     BTreeSet::from_iter(table.zones.values())
         .into_iter()
-        .all(|zone| survives(table, zone, root.voters(), &is_running))
+        .all(|zone| survives(table, zone, root.voting_members(), &is_running))
 }
 
 /// True if a majority of these members runs outside the zone.
 fn survives(
     table: &Table,
     zone: &String,
-    members: impl Iterator<Item = u64> + Clone,
-    is_running: impl Fn(u64) -> bool,
+    members: impl Iterator<Item = MemberId> + Clone,
+    is_running: impl Fn(MemberId) -> bool,
 ) -> bool {
     let survivors = members.clone().filter(|id| table.zones.get(id) != Some(zone) && is_running(*id));
     2 * survivors.count() > members.count()
@@ -63,14 +68,15 @@ mod tests {
 
     /// Each letter is the zone of a member, and `-` stands for none. Each row lists the members of a shard.
     fn problems_of(zones: &str, rows: &[[u64; 3]]) -> Vec<Problem> {
-        let mut table = Table { members: (1..=zones.len() as u64).collect(), ..Table::default() };
+        let mut table =
+            Table { members: (1..=zones.len() as u64).map(MemberId).collect(), ..Table::default() };
         for (zone, member) in zones.chars().zip(1..).filter(|(zone, _)| *zone != '-') {
-            table.zones.insert(member, zone.to_string());
+            table.zones.insert(MemberId(member), zone.to_string());
         }
         for homes in rows {
             let mut row = Row::default();
             for home in homes {
-                row.add(*home);
+                row.add(MemberId(*home));
             }
             table.shards.push(row);
         }

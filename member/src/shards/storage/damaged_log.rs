@@ -11,6 +11,7 @@ use super::names::{directory_name, replica_of};
 use crate::Failure;
 use crate::disk::{Dir, read_sealed, write_sealed};
 use crate::rules::Rule;
+use crate::wire::ids::ReplicaId;
 
 const PREFIX: &str = "unfiled-";
 const MAGIC: &[u8; 8] = b"RAFTRUNF";
@@ -43,7 +44,7 @@ impl Unfiled {
         if mark.checkpoint != UNREACHABLE {
             return Ok(Self { mark, records: Vec::new() });
         }
-        let name = file_name(shard, mark.replica);
+        let name = file_name(shard, ReplicaId(mark.replica));
         let body = if data.has(&name)? { read_sealed(data, &name, MAGIC, FORMAT, u64::MAX)? } else { None };
         let unfiled = body.and_then(|body| Self::decode(&*body).ok());
         // Without the file the mark stays out of reach.
@@ -54,8 +55,8 @@ impl Unfiled {
 impl<D: Dir> DamagedLog<D> {
     pub(super) fn new(data: &D, shard: u16, unfiled: Unfiled) -> Self {
         let replica = unfiled.mark.replica;
-        let dir = data.child(&directory_name(shard, replica));
-        Self { dir, name: file_name(shard, replica), unfiled, is_saved: false }
+        let dir = data.child(&directory_name(shard, ReplicaId(replica)));
+        Self { dir, name: file_name(shard, ReplicaId(replica)), unfiled, is_saved: false }
     }
 
     /// The directory of the replica, which may be missing.
@@ -63,8 +64,8 @@ impl<D: Dir> DamagedLog<D> {
         &self.dir
     }
 
-    pub(super) const fn replica(&self) -> u64 {
-        self.unfiled.mark.replica
+    pub(super) const fn replica(&self) -> ReplicaId {
+        ReplicaId(self.unfiled.mark.replica)
     }
 
     pub(super) const fn mark(&self) -> LogMark {
@@ -95,12 +96,15 @@ impl<D: Dir> DamagedLog<D> {
     }
 }
 
-fn file_name(shard: u16, replica: u64) -> String {
+fn file_name(shard: u16, replica: ReplicaId) -> String {
     format!("{PREFIX}{}", directory_name(shard, replica))
 }
 
 /// Removes the files of the replicas for which `is_damaged` returns false. The journal's manifest must not refer to them.
-pub(super) fn remove_unused(data: &impl Dir, is_damaged: impl Fn(u16, u64) -> bool) -> Result<(), Failure> {
+pub(super) fn remove_unused(
+    data: &impl Dir,
+    is_damaged: impl Fn(u16, ReplicaId) -> bool,
+) -> Result<(), Failure> {
     for name in data.names()? {
         let Some(rest) = name.strip_prefix(PREFIX) else { continue };
         if replica_of(rest).is_none_or(|(shard, replica)| !is_damaged(shard, replica)) {

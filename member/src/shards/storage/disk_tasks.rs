@@ -12,6 +12,7 @@ use crate::shards::router::Router;
 use crate::shards::worker::barrier::LogJob;
 use crate::shards::worker::traffic::ShardEvent;
 use crate::snapshot::base::MemberBase;
+use crate::wire::ids::MemberId;
 use crate::{Failure, Sharded};
 
 /// The batches of all workers that share the journal's next fsync (group commit).
@@ -61,7 +62,7 @@ pub(crate) enum LogTask {
 /// What the thread of the own logs needs of its driver. Each `dir` is the directory of a replica.
 pub(crate) trait LogPorts<D> {
     /// The id of this member.
-    fn member(&self) -> u64;
+    fn member(&self) -> MemberId;
     /// Sends a MsgSnap with its file. [`ShardEvent::SnapshotSent`] follows, whatever happens.
     fn send_snapshot(&mut self, shard: u16, dir: &D, message: Message);
     /// Opens the snapshot file at this index for a backup.

@@ -19,6 +19,7 @@ use crate::disk::Dir;
 use crate::rules::Rule;
 use crate::wal::manifest::{self, has_shards, mark_shards};
 use crate::wal::scan::scan;
+use crate::wire::ids::{MemberId, ReplicaId};
 use crate::{Config, Failure};
 
 pub(crate) const ROOT: &str = "root";
@@ -41,9 +42,9 @@ pub(crate) struct Files<D: Dir> {
 #[derive(Default)]
 pub(crate) struct Holdings {
     /// The id of each shard's replica here.
-    pub(crate) replicas: BTreeMap<u16, u64>,
+    pub(crate) replicas: BTreeMap<u16, ReplicaId>,
     /// For each shard, the id of the last replica that was deleted here.
-    pub(crate) deleted: BTreeMap<u16, u64>,
+    pub(crate) deleted: BTreeMap<u16, ReplicaId>,
     /// The shards whose own log cannot be opened, each with the cause.
     pub(crate) damaged: Vec<(u16, Failure)>,
     pub(crate) part: Option<Part>,
@@ -70,7 +71,7 @@ pub(crate) fn is_of_shard(name: &str) -> bool {
 /// Returns the id of the directory's member, if it has been in a cluster.
 ///
 /// Refuses the directory of a member without shards, and marks an empty directory as one with shards.
-pub(crate) fn find_member(dir: &impl Dir, config: &Config) -> Result<Option<u64>, Failure> {
+pub(crate) fn find_member(dir: &impl Dir, config: &Config) -> Result<Option<MemberId>, Failure> {
     if dir.has(UNFINISHED)? {
         return Err(Failure::Unrestored);
     }
@@ -87,7 +88,7 @@ pub(crate) fn find_member(dir: &impl Dir, config: &Config) -> Result<Option<u64>
         return Ok(None);
     }
     let log = read_log(&dir.child(ROOT), &root_config(config), 0).map_err(|failure| inside(ROOT, failure))?;
-    Ok(log.map(|log| log.manifest.base.identity.id))
+    Ok(log.map(|log| MemberId(log.manifest.base.identity.id)))
 }
 
 /// Empties the directory of a member that has never been in a cluster, so that a `Member` can start in it.
@@ -100,13 +101,17 @@ pub(crate) fn unmark(dir: &impl Dir) -> Result<(), Failure> {
 }
 
 /// Sets all replicas of a removed member aside. Returns the names of all directories that are set aside.
-pub(crate) fn set_all_aside(dir: &impl Dir, log_bytes: u64, member: u64) -> Result<Vec<String>, Failure> {
+pub(crate) fn set_all_aside(
+    dir: &impl Dir,
+    log_bytes: u64,
+    member: MemberId,
+) -> Result<Vec<String>, Failure> {
     open(dir, log_bytes, Some(member))?.logs.set_all_aside()?;
     Ok(set_aside::list(dir)?)
 }
 
 /// Opens the journal and the own logs, and replays the journal into them. `member` is the result of [`find_member`].
-pub(crate) fn open<D: Dir>(dir: &D, log_bytes: u64, member: Option<u64>) -> Result<Files<D>, Failure> {
+pub(crate) fn open<D: Dir>(dir: &D, log_bytes: u64, member: Option<MemberId>) -> Result<Files<D>, Failure> {
     let lost = |name| Err(Failure::Damaged(format!("{name}/ is missing, or is that of another member")));
     let log =
         scan::<JournalBase>(&dir.child(JOURNAL), log_bytes).map_err(|failure| inside(JOURNAL, failure))?;
@@ -119,7 +124,7 @@ pub(crate) fn open<D: Dir>(dir: &D, log_bytes: u64, member: Option<u64>) -> Resu
         None if has_replicas || dir.names()?.iter().any(|name| replica_of(name).is_some_and(needs_root)) => {
             return lost(ROOT);
         }
-        Some(id) if log.is_none() || has_replicas && listed.member != id => return lost(JOURNAL),
+        Some(id) if log.is_none() || has_replicas && listed.member != id.0 => return lost(JOURNAL),
         _ => {}
     }
 
@@ -146,7 +151,7 @@ pub(crate) fn open<D: Dir>(dir: &D, log_bytes: u64, member: Option<u64>) -> Resu
         let mut unfiled = Unfiled::read(dir, shard as u16, mark)?;
         unfiled.records.extend(replayed.remove(&shard).unwrap_or_default());
         let shard = shard as u16;
-        let name = directory_name(shard, mark.replica);
+        let name = directory_name(shard, ReplicaId(mark.replica));
         let records = ReplayedRecords::of(&unfiled.records);
         match OwnLog::open(shard, dir.child(&name), log_bytes, unfiled.mark, records) {
             Ok((log, unopened)) => {
@@ -164,9 +169,9 @@ pub(crate) fn open<D: Dir>(dir: &D, log_bytes: u64, member: Option<u64>) -> Resu
         return Err(damaged.swap_remove(0).1);
     }
     let holdings = Holdings {
-        replicas: listed.marks.iter().map(|(shard, mark)| (*shard as u16, mark.replica)).collect(),
+        replicas: listed.marks.iter().map(|(shard, mark)| (*shard as u16, ReplicaId(mark.replica))).collect(),
         damaged,
-        deleted: listed.deleted.iter().map(|(shard, id)| (*shard as u16, *id)).collect(),
+        deleted: listed.deleted.iter().map(|(shard, id)| (*shard as u16, ReplicaId(*id))).collect(),
         part: part.clone(),
     };
     replica_keys::adopt(dir, &mut listed)?;

@@ -25,6 +25,7 @@ use crate::wal::record::{HardState, Record, StoredEntry};
 use crate::wal::scan::Scanned;
 use crate::wal::segments::{Job, Segments};
 use crate::wal::writer::Writer;
+use crate::wire::ids::ReplicaId;
 
 /// The minimum number of blocks in a generation. Even the smallest commit takes a whole block.
 const GENERATION_BLOCKS_MIN: u64 = 64;
@@ -82,9 +83,9 @@ pub(crate) struct Commit {
 pub(crate) struct JournalBase {
     /// A start replays the commits after this index. The own logs and their checkpoints have all that is needed of the others.
     #[prost(uint64, tag = "1")]
-    pub(super) index: u64,
+    pub(crate) index: u64,
     #[prost(message, required, tag = "2")]
-    pub(super) replicas: Replicas,
+    pub(crate) replicas: Replicas,
 }
 
 /// The replicas that a member has, and those that it has deleted.
@@ -92,20 +93,20 @@ pub(crate) struct JournalBase {
 pub(crate) struct Replicas {
     /// The id of the member, or 0 until it has created a replica.
     #[prost(fixed64, tag = "1")]
-    pub(super) member: u64,
+    pub(crate) member: u64,
     /// The replica of each shard. A replica runs only after it is listed here, and a listed replica is never created again.
     #[prost(btree_map = "uint32, message", tag = "2")]
-    pub(super) marks: BTreeMap<u32, LogMark>,
+    pub(crate) marks: BTreeMap<u32, LogMark>,
     /// For each shard, the id of the last replica that was deleted here. No replica up to that id is created again.
     #[prost(btree_map = "uint32, uint64", tag = "3")]
-    pub(super) deleted: BTreeMap<u32, u64>,
+    pub(crate) deleted: BTreeMap<u32, u64>,
     #[prost(message, repeated, tag = "4")]
-    pub(super) adopted: Vec<AdoptedKey>,
+    pub(crate) adopted: Vec<AdoptedKey>,
 }
 
 /// The [key](super::replica_keys) that release 0.5.0 has given to a replica.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
-pub(super) struct AdoptedKey {
+pub(crate) struct AdoptedKey {
     #[prost(uint32, tag = "1")]
     pub(super) shard: u32,
     #[prost(uint64, tag = "2")]
@@ -115,8 +116,8 @@ pub(super) struct AdoptedKey {
 }
 
 impl AdoptedKey {
-    pub(super) const fn owner(&self) -> (u16, u64) {
-        (self.shard as u16, self.replica)
+    pub(super) const fn owner(&self) -> (u16, ReplicaId) {
+        (self.shard as u16, ReplicaId(self.replica))
     }
 }
 
@@ -124,15 +125,15 @@ impl AdoptedKey {
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 pub(crate) struct LogMark {
     #[prost(uint64, tag = "1")]
-    pub(super) replica: u64,
+    pub(crate) replica: u64,
     /// The segment and the offset at which the own log's last frame ends.
     #[prost(uint64, tag = "2")]
-    pub(super) segment: u64,
+    pub(crate) segment: u64,
     #[prost(uint64, tag = "3")]
-    pub(super) offset: u64,
+    pub(crate) offset: u64,
     /// The index of the own log's checkpoint.
     #[prost(uint64, tag = "4")]
-    pub(super) checkpoint: u64,
+    pub(crate) checkpoint: u64,
 }
 
 impl Base for JournalBase {

@@ -16,6 +16,7 @@ use crate::snapshot::base::MemberBase;
 use crate::wal::entries::Entries;
 use crate::wal::manifest::Base as _;
 use crate::wal::scan::scan;
+use crate::wire::ids::ReplicaId;
 use crate::{Failure, LogEntry};
 
 pub(crate) const NAME_A_SHARD: &str = "the directory has shards, each with its own log: give one of its subdirectories, \
@@ -25,21 +26,21 @@ pub(crate) const NAME_A_SHARD: &str = "the directory has shards, each with its o
 pub(crate) fn read_replica_log(
     data: &impl Dir,
     shard: u16,
-    replica: u64,
+    replica: ReplicaId,
     visit: impl FnMut(LogEntry<'_>) -> ControlFlow<()>,
 ) -> Result<(), Failure> {
     let journal_dir = data.child(JOURNAL);
     let journal = scan::<JournalBase>(&journal_dir, LOG_BYTES).map_err(|failure| inside(JOURNAL, failure))?;
     let journal = journal.ok_or(Failure::NoData)?;
     let JournalBase { index, replicas } = &journal.manifest.base;
-    let mark = replicas.marks.get(&shard.into()).filter(|mark| mark.replica == replica);
+    let mark = replicas.marks.get(&shard.into()).filter(|mark| mark.replica == replica.0);
     let mut replayed =
         ReplayedRecords::of(&Unfiled::read(data, shard, *mark.ok_or(Failure::NoData)?)?.records);
     let commits = index + 1..journal.entries.last() + 1;
     journal.into_reader(&journal_dir)(commits, &mut |commit| {
         let damaged = |_| Failure::Damaged(format!("{JOURNAL}: entry {} is damaged", commit.index));
         for record in Records::decode(commit.data.clone()).map_err(damaged)?.records {
-            if (record.shard, record.replica) == (shard.into(), replica) {
+            if (record.shard, record.replica) == (shard.into(), replica.0) {
                 replayed.add(record);
             }
         }

@@ -47,6 +47,7 @@ use crate::snapshot::checkpoint::{Checkpoint, SnapshotMeta};
 use crate::snapshot::snapshot_file;
 use crate::wal::manifest;
 use crate::wal::segments::{Done, Job, Keep, Segments};
+use crate::wire::ids::{MemberId, ReplicaId};
 
 /// How many times in a generation the ages of the backlogs are reviewed. The shards form as many groups, whose flushes are
 /// announced one review apart.
@@ -86,7 +87,7 @@ pub(crate) struct ShardLogs<D: Dir> {
     log_bytes: u64,
     journal: Arc<Segments<D, JournalBase>>,
     /// The id of this member, or 0 until it has created a replica.
-    member: u64,
+    member: MemberId,
     logs: BTreeMap<u16, OwnLog<D>>,
     /// The replicas that are listed too, but have no usable own log.
     damaged: BTreeMap<u16, DamagedLog<D>>,
@@ -125,7 +126,9 @@ impl<D: Dir> ShardLogs<D> {
         damaged: BTreeMap<u16, DamagedLog<D>>,
         part: Option<Part>,
     ) -> Result<Self, Failure> {
-        let is_deleted = |(shard, id): (u16, u64)| deleted.get(&shard.into()).is_some_and(|last| id <= *last);
+        let is_deleted = |(shard, id): (u16, ReplicaId)| {
+            deleted.get(&shard.into()).is_some_and(|last| id <= ReplicaId(*last))
+        };
         let mut stale_directories = dir.names()?;
         stale_directories.retain(|name| replica_of(name).is_some_and(is_deleted));
         let last_commit = journal.last_commit();
@@ -133,7 +136,7 @@ impl<D: Dir> ShardLogs<D> {
             dir: dir.clone(),
             log_bytes,
             journal: journal.segments(),
-            member,
+            member: MemberId(member),
             logs,
             damaged,
             deleted,
@@ -174,11 +177,11 @@ impl<D: Dir> ShardLogs<D> {
         Ok(())
     }
 
-    fn has_replica(&self, shard: u16, id: u64) -> bool {
+    fn has_replica(&self, shard: u16, id: ReplicaId) -> bool {
         self.replica_of(shard) == Some(id)
     }
 
-    fn replica_of(&self, shard: u16) -> Option<u64> {
+    fn replica_of(&self, shard: u16) -> Option<ReplicaId> {
         self.logs
             .get(&shard)
             .map(OwnLog::replica)
@@ -200,20 +203,21 @@ impl<D: Dir> ShardLogs<D> {
     /// Creates replicas, and lists them in the journal's manifest before they can run. `member` is the id of this member.
     pub(crate) fn create(
         &mut self,
-        member: u64,
+        member: MemberId,
         bases: Vec<(u16, MemberBase)>,
     ) -> Result<Vec<UnopenedReplica<D>>, Failure> {
         let mut created = Vec::new();
         for (shard, base) in bases {
             assert!(self.replica_of(shard).is_none(), "shard {shard} has a replica here");
-            let dir = self.dir.create_child(&directory_name(shard, base.identity.id))?;
-            let (log, unopened) = match self.part.as_ref().filter(|part| part.has(shard, base.identity.id)) {
-                Some(part) => {
-                    let mark = part.create_log(&dir, self.log_bytes, base)?;
-                    OwnLog::open(shard, dir, self.log_bytes, mark, ReplayedRecords::default())?
-                }
-                None => OwnLog::create(shard, dir, self.log_bytes, base)?,
-            };
+            let dir = self.dir.create_child(&directory_name(shard, ReplicaId(base.identity.id)))?;
+            let (log, unopened) =
+                match self.part.as_ref().filter(|part| part.has(shard, ReplicaId(base.identity.id))) {
+                    Some(part) => {
+                        let mark = part.create_log(&dir, self.log_bytes, base)?;
+                        OwnLog::open(shard, dir, self.log_bytes, mark, ReplayedRecords::default())?
+                    }
+                    None => OwnLog::create(shard, dir, self.log_bytes, base)?,
+                };
             self.logs.insert(shard, log);
             created.push(unopened);
         }
@@ -293,7 +297,7 @@ impl<D: Dir> ShardLogs<D> {
             let replica = self.replica_of(shard).expect("only a replica that was created is closed");
             self.logs.remove(&shard);
             self.damaged.remove(&shard);
-            self.deleted.insert(shard.into(), replica);
+            self.deleted.insert(shard.into(), replica.0);
             self.stale_directories.push(directory_name(shard, replica));
         }
         self.write_manifest()?;
@@ -360,7 +364,7 @@ impl<D: Dir> ShardLogs<D> {
         for record in records {
             // The record's replica may have been deleted since, and the shard may have a new replica here.
             let shard = record.shard as u16;
-            if !self.has_replica(shard, record.replica) {
+            if !self.has_replica(shard, ReplicaId(record.replica)) {
                 continue;
             }
             if let Some(damaged) = self.damaged.get_mut(&shard) {
@@ -520,7 +524,7 @@ impl<D: Dir> ShardLogs<D> {
             marks.insert(u32::from(*shard), log.mark());
         }
         let replicas = Replicas {
-            member: self.member,
+            member: self.member.0,
             marks,
             deleted: self.deleted.clone(),
             adopted: self.adopted.clone(),

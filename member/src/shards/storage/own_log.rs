@@ -26,6 +26,7 @@ use crate::wal::record::{HardState, Record, StoredEntry};
 use crate::wal::scan::{later, scan};
 use crate::wal::segments::{Done, Job, Keep, Segments};
 use crate::wal::writer::Writer;
+use crate::wire::ids::ReplicaId;
 use crate::{Failure, Sharded};
 
 /// The maximum `log_bytes` of an own log, whose segments have an eighth of it. Segments are small because every
@@ -41,7 +42,7 @@ pub(super) fn own_log_bytes(log_bytes: u64) -> u64 {
 
 pub(super) struct OwnLog<D: Dir> {
     dir: D,
-    replica: u64,
+    replica: ReplicaId,
     writer: Writer<D, MemberBase>,
     checkpoint: CheckpointInfo,
     backlog: Backlog,
@@ -107,8 +108,8 @@ pub(crate) struct UnopenedReplica<D> {
 }
 
 impl<D: Dir> UnopenedReplica<D> {
-    pub(crate) const fn replica(&self) -> u64 {
-        self.manifest.base.identity.id
+    pub(crate) const fn replica(&self) -> ReplicaId {
+        ReplicaId(self.manifest.base.identity.id)
     }
 
     /// Restores the state, and applies the entries that are known to be committed.
@@ -211,8 +212,14 @@ impl<D: Dir> OwnLog<D> {
             manifest,
             entries,
         };
-        let log =
-            Self { dir, replica, writer, checkpoint, backlog: Backlog::default(), is_flush_announced: false };
+        let log = Self {
+            dir,
+            replica: ReplicaId(replica),
+            writer,
+            checkpoint,
+            backlog: Backlog::default(),
+            is_flush_announced: false,
+        };
         (log, unopened)
     }
 
@@ -220,7 +227,7 @@ impl<D: Dir> OwnLog<D> {
         &self.dir
     }
 
-    pub(super) const fn replica(&self) -> u64 {
+    pub(super) const fn replica(&self) -> ReplicaId {
         self.replica
     }
 
@@ -232,7 +239,7 @@ impl<D: Dir> OwnLog<D> {
     pub(super) fn mark(&self) -> LogMark {
         let end = self.writer.end();
         LogMark {
-            replica: self.replica,
+            replica: self.replica.0,
             segment: end.segment,
             offset: end.offset,
             checkpoint: self.checkpoint.index,
@@ -247,7 +254,7 @@ impl<D: Dir> OwnLog<D> {
     /// Takes a record that is durable in the journal. A received snapshot goes to the files at once, and all else to the backlog.
     pub(super) fn add(&mut self, commit: CommitPosition, record: ShardRecord) -> Result<(), Failure> {
         let ShardRecord { replica, record, installed, .. } = record;
-        assert_eq!(replica, self.replica, "an own log gets the record of another replica");
+        assert_eq!(ReplicaId(replica), self.replica, "an own log gets the record of another replica");
         match installed {
             Some(base) => self.install(*base, record.hard_state)?,
             None => self.backlog.add(commit, record),
@@ -265,7 +272,7 @@ impl<D: Dir> OwnLog<D> {
     /// Gives the files up, and returns what they lack.
     pub(super) fn into_unfiled(mut self, shard: u16) -> Unfiled {
         let replica = self.replica;
-        let wrap = |record| ShardRecord { shard: shard.into(), replica, record, installed: None };
+        let wrap = |record| ShardRecord { shard: shard.into(), replica: replica.0, record, installed: None };
         Unfiled { mark: self.mark(), records: Vec::from_iter(self.backlog.take().map(wrap)) }
     }
 

@@ -16,6 +16,7 @@ use crate::snapshot::backup::Label;
 use crate::snapshot::base::MemberBase;
 use crate::snapshot::checkpoint::SnapshotMeta;
 use crate::snapshot::snapshot_file;
+use crate::wire::ids::ReplicaId;
 use crate::wire::version::PROTOCOL_OF_APP_VERSIONS;
 use crate::{Config, Failure};
 
@@ -29,22 +30,22 @@ const FORMAT_OF_SPLIT: u32 = 2;
 const BYTES_MAX: u64 = 64 << 10;
 
 /// A restored shard begins with one replica, which has this id.
-pub(super) const RESTORED_REPLICA: u64 = 1;
+pub(super) const RESTORED_REPLICA: ReplicaId = ReplicaId(1);
 
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Part {
     /// The name, the id and the layout of the cluster that was backed up.
     #[prost(string, tag = "1")]
-    pub(super) name: String,
+    pub(crate) name: String,
     #[prost(fixed64, tag = "2")]
     pub(crate) cluster: u64,
     #[prost(uint32, tag = "3")]
     pub(crate) shards: u32,
     #[prost(uint32, tag = "4")]
-    pub(super) replicas: u32,
+    pub(crate) replicas: u32,
     /// The time of the restore, in microseconds since 1970.
     #[prost(uint64, tag = "5")]
-    pub(super) time: u64,
+    pub(crate) time: u64,
     /// For each restored shard, the last entry that its snapshot covers.
     #[prost(btree_map = "uint32, message", tag = "6")]
     pub(crate) snapshots: BTreeMap<u32, LastEntry>,
@@ -53,12 +54,12 @@ pub(crate) struct Part {
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 pub(crate) struct LastEntry {
     #[prost(uint64, tag = "1")]
-    pub(super) index: u64,
+    pub(crate) index: u64,
     #[prost(uint64, tag = "2")]
-    pub(super) term: u64,
+    pub(crate) term: u64,
     /// True if the snapshot is that of the shard's parent.
     #[prost(bool, tag = "3")]
-    pub(super) has_foreign_keys: bool,
+    pub(crate) has_foreign_keys: bool,
 }
 
 impl LastEntry {
@@ -84,7 +85,11 @@ impl Part {
     }
 
     /// Removes the part's file, and the directories of the replicas for which `is_used` returns false.
-    pub(super) fn remove(&self, dir: &impl Dir, is_used: impl Fn(u16, u64) -> bool) -> Result<(), Failure> {
+    pub(super) fn remove(
+        &self,
+        dir: &impl Dir,
+        is_used: impl Fn(u16, ReplicaId) -> bool,
+    ) -> Result<(), Failure> {
         for shard in self.snapshots.keys().map(|shard| *shard as u16) {
             let name = directory_name(shard, RESTORED_REPLICA);
             if !is_used(shard, RESTORED_REPLICA) && dir.has(&name)? {
@@ -95,7 +100,7 @@ impl Part {
         Ok(dir.sync()?)
     }
 
-    pub(super) fn has(&self, shard: u16, replica: u64) -> bool {
+    pub(super) fn has(&self, shard: u16, replica: ReplicaId) -> bool {
         replica == RESTORED_REPLICA && self.snapshots.contains_key(&shard.into())
     }
 

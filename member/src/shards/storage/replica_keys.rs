@@ -17,6 +17,7 @@ use super::set_aside;
 use crate::disk::{Dir, File as _};
 use crate::error::lock;
 use crate::rules::{Rule, mutant};
+use crate::wire::ids::{MemberId, ReplicaId};
 use crate::{ReplicaKey, SHARDS_MAX};
 
 /// A key is the id of the member, XORed with the shard in the highest 16 bits and the id of the replica in the lowest 32. A random
@@ -27,7 +28,7 @@ const REPLICA_ID_MAX: u64 = u32::MAX as u64;
 /// What a durable manifest of the journal says about the keys.
 #[derive(Default, PartialEq)]
 pub(crate) struct ReplicaKeys {
-    member: u64,
+    member: MemberId,
     adopted: Vec<AdoptedKey>,
     /// For each shard, the id of the last replica that was deleted here.
     deleted: BTreeMap<u32, u64>,
@@ -44,19 +45,19 @@ impl PublishedKeys {
 
     /// The manifest with these replicas must be durable.
     pub(super) fn publish(&self, Replicas { member, adopted, deleted, .. }: Replicas) {
-        *lock(&self.0) = Arc::new(ReplicaKeys { member, adopted, deleted });
+        *lock(&self.0) = Arc::new(ReplicaKeys { member: MemberId(member), adopted, deleted });
     }
 }
 
 impl ReplicaKeys {
-    pub(crate) fn of(&self, shard: u16, replica: u64) -> ReplicaKey {
+    pub(crate) fn of(&self, shard: u16, replica: ReplicaId) -> ReplicaKey {
         let adopted = self.adopted.iter().find(|it| it.owner() == (shard, replica));
-        let derived = self.member ^ (u64::from(shard) << SHARD_SHIFT) ^ replica;
+        let derived = self.member.0 ^ (u64::from(shard) << SHARD_SHIFT) ^ replica.0;
         ReplicaKey(adopted.map_or(derived, |it| it.key).to_be_bytes())
     }
 
     /// The shard and the id of the replica that has this key. Returns `None` for the rows of another member.
-    fn owner(&self, key: ReplicaKey) -> Option<(u16, u64)> {
+    fn owner(&self, key: ReplicaKey) -> Option<(u16, ReplicaId)> {
         let number = u64::from_be_bytes(key.0);
         let adopted = self.adopted.iter().find(|it| it.key == number);
         adopted.map(AdoptedKey::owner).or_else(|| derived_owner(self.member, number))
@@ -64,7 +65,7 @@ impl ReplicaKeys {
 
     /// True if no replica of this member has ever had this key, as far as is known. Such rows are never deleted.
     pub(crate) fn is_foreign(&self, key: ReplicaKey) -> bool {
-        self.member != 0 && self.owner(key).is_none()
+        self.member != MemberId(0) && self.owner(key).is_none()
     }
 
     /// True if the rows of this key may be deleted. A released replica keeps them while the data directory has its directory,
@@ -74,17 +75,17 @@ impl ReplicaKeys {
         mutant!(OnlyReleasedRowsAreDeleted, {
             return Ok(!set_aside::has_directory(data, shard, replica)?);
         });
-        let is_released = self.deleted.get(&shard.into()).is_some_and(|last| replica <= *last);
+        let is_released = self.deleted.get(&shard.into()).is_some_and(|last| replica <= ReplicaId(*last));
         Ok(is_released
             && !(Rule::KeptReplicaKeepsRows.holds() && set_aside::has_directory(data, shard, replica)?))
     }
 }
 
-fn derived_owner(member: u64, key: u64) -> Option<(u16, u64)> {
-    let bits = key ^ member;
+fn derived_owner(member: MemberId, key: u64) -> Option<(u16, ReplicaId)> {
+    let bits = key ^ member.0;
     let shard = (bits >> SHARD_SHIFT) as u16;
     let replica = bits ^ (u64::from(shard) << SHARD_SHIFT);
-    (shard < SHARDS_MAX && replica <= REPLICA_ID_MAX).then_some((shard, replica))
+    (shard < SHARDS_MAX && replica <= REPLICA_ID_MAX).then_some((shard, ReplicaId(replica)))
 }
 
 /// Adds the keys that release 0.5.0 has left in the directories of the replicas. A directory that cannot be read now is tried again
@@ -97,8 +98,8 @@ pub(super) fn adopt(data: &impl Dir, replicas: &mut Replicas) -> io::Result<()> 
         // With a second file, the replica has already been opened under its derived key.
         let [key] = Vec::from_iter(keys.map(|key| u64::from_be_bytes(key.0)))[..] else { continue };
         let is_known = replicas.adopted.iter().any(|it| it.key == key || it.owner() == (shard, replica));
-        if !is_known && derived_owner(replicas.member, key).is_none() {
-            replicas.adopted.push(AdoptedKey { shard: shard.into(), replica, key });
+        if !is_known && derived_owner(MemberId(replicas.member), key).is_none() {
+            replicas.adopted.push(AdoptedKey { shard: shard.into(), replica: replica.0, key });
         }
     }
     Ok(())
@@ -136,17 +137,21 @@ mod tests {
         replica.create_child(STATE)?;
         let replicas = &mut Replicas { member: 0x1234_5678_9abc_def0, ..Replicas::default() };
         let keys = keys_after_start(&data, replicas);
-        assert!(keys.of(3, 2) != RANDOM && keys.is_foreign(RANDOM) && !keys.is_garbage(RANDOM, &data)?);
+        assert!(
+            keys.of(3, ReplicaId(2)) != RANDOM
+                && keys.is_foreign(RANDOM)
+                && !keys.is_garbage(RANDOM, &data)?
+        );
 
         write_key_file(&replica, RANDOM)?;
-        assert_eq!(keys_after_start(&data, replicas).of(3, 2), RANDOM);
+        assert_eq!(keys_after_start(&data, replicas).of(3, ReplicaId(2)), RANDOM);
         data.remove_child("shard-3-2")?;
         let keys = keys_after_start(&data, replicas);
-        assert!(keys.of(3, 2) == RANDOM && !keys.is_garbage(RANDOM, &data)?);
+        assert!(keys.of(3, ReplicaId(2)) == RANDOM && !keys.is_garbage(RANDOM, &data)?);
 
         replicas.deleted.insert(3, 2);
         let keys = keys_after_start(&data, replicas);
-        assert!(keys.is_garbage(RANDOM, &data)? && !keys.is_garbage(keys.of(3, 3), &data)?);
+        assert!(keys.is_garbage(RANDOM, &data)? && !keys.is_garbage(keys.of(3, ReplicaId(3)), &data)?);
         Ok(())
     }
 }

@@ -22,6 +22,7 @@ use crate::snapshot::checkpoint::SnapshotMeta;
 use crate::snapshot::snapshot_file;
 use crate::wal::manifest::{self, has_shards, mark_shards};
 use crate::wire::hello::Identity;
+use crate::wire::ids::ReplicaId;
 use crate::wire::membership::Membership;
 use crate::{Config, Failure};
 
@@ -162,7 +163,7 @@ fn restore_shards(
         let shard = label.shard as u16;
         let last = LastEntry::of(label);
         let base = table.first_base(shard, &root).expect("the only member has all shards");
-        let dir = dir.create_child(&directory_name(shard, base.identity.id))?;
+        let dir = dir.create_child(&directory_name(shard, ReplicaId(base.identity.id)))?;
         backup::store(&dir, label, file)?;
         let checkpoint =
             snapshot_file::checkpoint(&dir, SnapshotMeta { index: last.index, ..SnapshotMeta::default() })?;

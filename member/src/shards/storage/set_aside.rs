@@ -17,6 +17,7 @@ use crate::disk::{Dir, File as _};
 use crate::shards::table::RecoveryRecord;
 use crate::snapshot::base::MemberBase;
 use crate::wal::scan::scan;
+use crate::wire::ids::ReplicaId;
 use crate::{Failure, StateMachine};
 
 /// The name of the file that marks the directory of a replica that was set aside.
@@ -82,12 +83,12 @@ pub(crate) fn is_kept(replica: &impl Dir) -> io::Result<bool> {
 }
 
 /// The shard and the id of the replica whose directory has this name, also if it was set aside or rebuilt.
-pub(crate) fn replica_in(name: &str) -> Option<(u16, u64)> {
+pub(crate) fn replica_in(name: &str) -> Option<(u16, ReplicaId)> {
     PREFIXES.iter().find_map(|prefix| name.strip_prefix(prefix).and_then(replica_of))
 }
 
 /// True if the data directory has the directory of this replica, under any of its names.
-pub(super) fn has_directory(data: &impl Dir, shard: u16, replica: u64) -> io::Result<bool> {
+pub(super) fn has_directory(data: &impl Dir, shard: u16, replica: ReplicaId) -> io::Result<bool> {
     for prefix in PREFIXES {
         if data.has(&format!("{prefix}{}", directory_name(shard, replica)))? {
             return Ok(true);

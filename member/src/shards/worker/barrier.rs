@@ -58,6 +58,7 @@ use crate::shards::storage::journal::ShardRecord;
 use crate::shards::storage::logs::LogRequest;
 use crate::snapshot::base::MemberBase;
 use crate::wal::record::Record;
+use crate::wire::ids::ReplicaId;
 
 /// A job for the thread of the own logs. That thread keeps the order, so a snapshot file is open before a later
 /// checkpoint removes it.
@@ -144,7 +145,7 @@ impl JournalQueue {
 /// Passes the records of one replica to the journal, and holds its outputs of type `T` until the records before them are durable.
 pub(super) struct WriteBarrier<T> {
     shard: u16,
-    replica: u64,
+    replica: ReplicaId,
     journal: Rc<RefCell<JournalQueue>>,
     /// The last batch with a record of this replica.
     last_batch: u64,
@@ -167,7 +168,7 @@ struct HeldOutput<T> {
 }
 
 impl<T> WriteBarrier<T> {
-    pub(super) const fn new(shard: u16, replica: u64, journal: Rc<RefCell<JournalQueue>>) -> Self {
+    pub(super) const fn new(shard: u16, replica: ReplicaId, journal: Rc<RefCell<JournalQueue>>) -> Self {
         Self {
             shard,
             replica,
@@ -222,7 +223,7 @@ impl<T> WriteBarrier<T> {
         let batch = journal.open_batch();
         journal.records.push(ShardRecord {
             shard: self.shard.into(),
-            replica: self.replica,
+            replica: self.replica.0,
             record,
             installed,
         });
@@ -301,7 +302,7 @@ mod tests {
     type Journal = Rc<RefCell<JournalQueue>>;
 
     fn barrier(shard: u16, journal: &Journal) -> WriteBarrier<&'static str> {
-        WriteBarrier::new(shard, 1, Rc::clone(journal))
+        WriteBarrier::new(shard, ReplicaId(1), Rc::clone(journal))
     }
 
     fn released(barrier: &mut WriteBarrier<&'static str>) -> Vec<&'static str> {

@@ -14,12 +14,13 @@ use crate::shards::registry::ReplicaRegistry;
 use crate::shards::storage::journal::ShardRecord;
 use crate::shards::table::Table;
 use crate::wire::health::LeaderFitness;
+use crate::wire::ids::{MemberId, ReplicaId};
 use crate::wire::relay::{RelayHead, RelayRequest, RelayedCall, Route};
 use crate::{Config, Sharded};
 
 pub(crate) struct WorkerContext<S: Sharded> {
     config: Config,
-    member_id: u64,
+    member_id: MemberId,
     registry: Arc<ReplicaRegistry>,
     journal: Rc<RefCell<JournalQueue>>,
     connected: ConnectedMembers,
@@ -40,16 +41,21 @@ pub(crate) struct WorkerContext<S: Sharded> {
 }
 
 /// The members with which the transport had a connection at the last tick. Only the worker's context changes the list.
-pub(super) struct ConnectedMembers(Rc<RefCell<Vec<u64>>>);
+pub(super) struct ConnectedMembers(Rc<RefCell<Vec<MemberId>>>);
 
 impl ConnectedMembers {
-    pub(super) fn contains(&self, member: u64) -> bool {
+    pub(super) fn contains(&self, member: MemberId) -> bool {
         self.0.borrow().contains(&member)
     }
 }
 
 impl<S: Sharded> WorkerContext<S> {
-    pub(super) fn new(config: &Config, member_id: u64, registry: Arc<ReplicaRegistry>, now: Now) -> Self {
+    pub(super) fn new(
+        config: &Config,
+        member_id: MemberId,
+        registry: Arc<ReplicaRegistry>,
+        now: Now,
+    ) -> Self {
         Self {
             config: config.clone(),
             member_id,
@@ -81,7 +87,7 @@ impl<S: Sharded> WorkerContext<S> {
         &self.config
     }
 
-    pub(crate) const fn member_id(&self) -> u64 {
+    pub(crate) const fn member_id(&self) -> MemberId {
         self.member_id
     }
 
@@ -133,7 +139,7 @@ impl<S: Sharded> WorkerContext<S> {
         ConnectedMembers(Rc::clone(&self.connected.0))
     }
 
-    pub(super) fn tick(&mut self, is_connected: impl Fn(u64) -> bool) {
+    pub(super) fn tick(&mut self, is_connected: impl Fn(MemberId) -> bool) {
         self.tick_fitness = self.next_fitness.take();
         let members = self.table.members.iter().chain(&self.table.leaving).copied();
         *self.connected.0.borrow_mut() = members.filter(|member| is_connected(*member)).collect();
@@ -143,7 +149,7 @@ impl<S: Sharded> WorkerContext<S> {
     // The journal.
 
     /// A write barrier whose records go to this worker's batches.
-    pub(super) fn new_barrier<T>(&self, shard: u16, replica: u64) -> WriteBarrier<T> {
+    pub(super) fn new_barrier<T>(&self, shard: u16, replica: ReplicaId) -> WriteBarrier<T> {
         WriteBarrier::new(shard, replica, Rc::clone(&self.journal))
     }
 
@@ -185,6 +191,6 @@ impl<S: Sharded> WorkerContext<S> {
             number: self.last_relayed,
             has_queries,
         };
-        self.outputs.relays.push((route.member, RelayRequest { head, calls }));
+        self.outputs.relays.push((route.member_id(), RelayRequest { head, calls }));
     }
 }

@@ -17,23 +17,24 @@ use crate::shards::calls::relay_server::Incoming;
 use crate::shards::router::Router;
 use crate::shards::storage::disk_tasks::LogTask;
 use crate::shards::storage::journal::ShardRecord;
+use crate::wire::ids::{MemberId, ReplicaId};
 use crate::wire::relay::RelayRequest;
 use crate::{Failure, Sharded};
 
 /// What a worker needs of its driver. No method waits.
 pub(crate) trait WorkerPorts<S: Sharded> {
     /// The id of this member.
-    fn member(&self) -> u64;
+    fn member(&self) -> MemberId;
     /// Adds a batch of this worker to the journal's next [commit](crate::shards::storage::disk_tasks::NextCommit).
     fn append(&mut self, batch: u64, records: Vec<ShardRecord>) -> Result<(), Failure>;
     /// Tells the transport which member has a replica, or with `None` that the replica is gone.
-    fn set_route(&mut self, shard: u16, replica: u64, member: Option<u64>);
+    fn set_route(&mut self, shard: u16, replica: ReplicaId, member: Option<MemberId>);
     fn send(&mut self, messages: Drain<'_, (u16, Message)>);
     /// Sends a request, in order with the earlier ones to that member. Unless this fails, `shard` later gets the event for its outcome.
     fn request(
         &mut self,
         shard: u16,
-        member: u64,
+        member: MemberId,
         body: Bytes,
         timeout: Duration,
         event: impl FnOnce(Result<Bytes, RequestError>) -> ShardEvent<S> + Send + 'static,
@@ -93,7 +94,7 @@ fn forward<S: Sharded>(batch: Forward, router: &Router<S>, ports: &mut impl Work
 
 /// Sends the calls of a [relay](crate::shards::calls::relay) to the leader's member, which may be this one.
 fn relay<S: Sharded>(
-    member: u64,
+    member: MemberId,
     request: RelayRequest,
     router: &Arc<Router<S>>,
     ports: &mut impl WorkerPorts<S>,

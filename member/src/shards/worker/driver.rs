@@ -29,6 +29,7 @@ use crate::wal::manifest::Manifest;
 use crate::wal::record::Record;
 use crate::wal::segments::Job;
 use crate::wire::batch::to_shard;
+use crate::wire::ids::{MemberId, ReplicaId};
 use crate::wire::membership::Membership;
 use crate::{Failure, MEMBERS_MAX, Sharded};
 
@@ -44,7 +45,7 @@ const PEERS_MAX: usize = 2 * MEMBERS_MAX;
 /// An output of the node, while it waits at the write barrier.
 enum Output<S: Sharded> {
     Messages(Vec<Message>),
-    Forward { leader: u64, number: u64, batch: Bytes },
+    Forward { leader: ReplicaId, number: u64, batch: Bytes },
     Work(Vec<Work<S>>),
     LogJob(LogJob),
     View(Box<View>),
@@ -55,10 +56,10 @@ pub(super) struct ShardDriver<S: Sharded>(Rc<RefCell<DriverState<S>>>);
 
 struct DriverState<S: Sharded> {
     shard: u16,
-    replica: u64,
+    replica: ReplicaId,
     barrier: WriteBarrier<Output<S>>,
     /// The member that has each other replica of the shard.
-    peer_members: BTreeMap<u64, u64>,
+    peer_members: BTreeMap<ReplicaId, MemberId>,
     /// The changes to `peer_members` that the transport does not know yet.
     peer_changes: Vec<PeerChange>,
     /// The files of the snapshots that the node receives in this turn.
@@ -68,13 +69,13 @@ struct DriverState<S: Sharded> {
 }
 
 struct PeerChange {
-    replica: u64,
+    replica: ReplicaId,
     /// `None` if the replica was removed.
-    member: Option<u64>,
+    member: Option<MemberId>,
 }
 
 impl<S: Sharded> ShardDriver<S> {
-    pub(super) fn new(shard: u16, replica: u64, context: &WorkerContext<S>) -> Self {
+    pub(super) fn new(shard: u16, replica: ReplicaId, context: &WorkerContext<S>) -> Self {
         Self(Rc::new(RefCell::new(DriverState {
             shard,
             replica,
@@ -93,22 +94,22 @@ impl<S: Sharded> ShardDriver<S> {
     }
 
     /// The member that has another replica of this shard.
-    pub(super) fn member_of(&self, replica: u64) -> Option<u64> {
+    pub(super) fn member_of(&self, replica: ReplicaId) -> Option<MemberId> {
         self.0.borrow().member_of(replica)
     }
 
     /// The replica of this shard that another member has.
-    pub(super) fn replica_at(&self, member: u64) -> Option<u64> {
+    pub(super) fn replica_at(&self, member: MemberId) -> Option<ReplicaId> {
         let state = self.0.borrow();
         state.peer_members.iter().find(|(_, host)| **host == member).map(|(replica, _)| *replica)
     }
 
-    pub(super) fn add_peer(&self, replica: u64, member: u64) {
+    pub(super) fn add_peer(&self, replica: ReplicaId, member: MemberId) {
         self.0.borrow_mut().add_peer(replica, member);
     }
 
     /// Adds a peer for which there is only its own word.
-    pub(super) fn add_unknown_peer(&self, replica: u64, member: u64) {
+    pub(super) fn add_unknown_peer(&self, replica: ReplicaId, member: MemberId) {
         let mut state = self.0.borrow_mut();
         if state.peer_members.len() < PEERS_MAX {
             state.add_peer(replica, member);
@@ -158,7 +159,7 @@ impl<S: Sharded> ShardDriver<S> {
         while let Some(output) = state.barrier.release() {
             match output {
                 Output::Messages(mut messages) => {
-                    messages.retain(|message| state.member_of(message.to).is_some());
+                    messages.retain(|message| state.member_of(ReplicaId(message.to)).is_some());
                     drop_superseded_acks(&mut messages);
                     for message in messages {
                         if let Ok(converted) = from_raft_rs(message) {
@@ -168,7 +169,7 @@ impl<S: Sharded> ShardDriver<S> {
                 }
                 Output::Forward { leader, number, batch } => match state.member_of(leader) {
                     Some(member) => {
-                        let body = to_shard(shard, replica, &batch);
+                        let body = to_shard(shard, replica.0, &batch);
                         outputs.forwards.push(Forward { shard, replica, member, number, body });
                     }
                     None => inputs.push(Input::Responded { number, outcome: Forwarded::NoLink }),
@@ -182,11 +183,11 @@ impl<S: Sharded> ShardDriver<S> {
 }
 
 impl<S: Sharded> DriverState<S> {
-    fn member_of(&self, replica: u64) -> Option<u64> {
+    fn member_of(&self, replica: ReplicaId) -> Option<MemberId> {
         self.peer_members.get(&replica).copied()
     }
 
-    fn add_peer(&mut self, replica: u64, member: u64) {
+    fn add_peer(&mut self, replica: ReplicaId, member: MemberId) {
         if replica != self.replica && self.peer_members.insert(replica, member).is_none() {
             self.peer_changes.push(PeerChange { replica, member: Some(member) });
         }
@@ -194,7 +195,7 @@ impl<S: Sharded> DriverState<S> {
 
     fn update_peers(&mut self, membership: &Membership) {
         for (replica, info) in &membership.members {
-            self.add_peer(*replica, info.home);
+            self.add_peer(ReplicaId(*replica), MemberId(info.home));
         }
         // The membership includes this replica, so with fewer peers than members there is no peer to remove.
         if self.peer_members.len() < membership.members.len() {
@@ -204,9 +205,9 @@ impl<S: Sharded> DriverState<S> {
         if self.barrier.held().any(|output| !matches!(output, Output::Work(_))) {
             return;
         }
-        for replica in &membership.removed {
-            if self.peer_members.remove(replica).is_some() {
-                self.peer_changes.push(PeerChange { replica: *replica, member: None });
+        for replica in membership.removed.iter().copied().map(ReplicaId) {
+            if self.peer_members.remove(&replica).is_some() {
+                self.peer_changes.push(PeerChange { replica, member: None });
             }
         }
     }
@@ -245,7 +246,7 @@ impl<S: Sharded> Driver<S> for ShardDriver<S> {
     }
 
     fn forward(&mut self, leader: u64, number: u64, batch: Bytes) {
-        self.hold(Output::Forward { leader, number, batch });
+        self.hold(Output::Forward { leader: ReplicaId(leader), number, batch });
     }
 
     fn publish(&mut self, view: View) {
@@ -282,7 +283,7 @@ impl<S: Sharded> Driver<S> for ShardDriver<S> {
 
     fn is_connected(&self, id: u64) -> bool {
         let state = self.0.borrow();
-        state.member_of(id).is_some_and(|member| state.connected.contains(member))
+        state.member_of(ReplicaId(id)).is_some_and(|member| state.connected.contains(member))
     }
 }
 

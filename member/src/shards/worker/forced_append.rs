@@ -13,6 +13,7 @@ use crate::group::node::Node;
 use crate::group::placement::{Target, TargetReplica, unremoved};
 use crate::rules::mutant;
 use crate::shards::table::Table;
+use crate::wire::ids::ReplicaId;
 use crate::wire::membership::{Membership, change_of, replica_context};
 
 /// Returns the append that the replica `own` must get now, if the table has chosen that replica as the survivor. Returns `None`
@@ -22,21 +23,21 @@ use crate::wire::membership::{Membership, change_of, replica_context};
 /// older ids are removed.
 pub(super) fn forced_append<S: StateMachine>(
     node: &Node<S>,
-    own: u64,
+    own: ReplicaId,
     shard: u16,
     table: &Table,
     time: u64,
 ) -> Option<Message> {
     let row = table.row(shard).filter(|row| row.is_recovering)?;
     let target = table.target(shard)?;
-    let survivor = target.replicas.iter().find(|replica| replica.id == own)?;
+    let survivor = target.replicas.iter().find(|replica| replica.id == own.0)?;
     let sender = unremoved(node.membership(), &target).next()?;
     let (committed, last_time) = node.committed()?;
     let gap = gap::entry(committed, node.term(), last_time, time).ok()?;
 
     let mut changes = changes(&node.membership_at_last_entry()?, &target, survivor);
     mutant!(RecoveryRemovesAllOthers, {
-        changes.retain(|change| row.listed().any(|replica| replica.id == change.node_id()));
+        changes.retain(|change| row.listed().any(|replica| replica.id == ReplicaId(change.node_id())));
     });
     // The gap comes first, so that no replica votes alone without it.
     let mut contents = vec![(EntryType::EntryNormal, gap.data)];
@@ -56,7 +57,7 @@ pub(super) fn forced_append<S: StateMachine>(
     Some(Message {
         r#type: Some(MessageType::MsgApp as i32),
         from: Some(sender),
-        to: Some(own),
+        to: Some(own.0),
         term: Some(gap.term),
         log_term: Some(last_term),
         index: Some(last_index),

@@ -29,12 +29,13 @@ use crate::shards::storage::budget::BudgetShare;
 use crate::shards::storage::logs::{LogReport, LogRequest};
 use crate::shards::storage::names::{directory_name, inside};
 use crate::shards::table::Table;
+use crate::wire::ids::{MemberId, ReplicaId};
 use crate::wire::relay::Route;
 use crate::{Config, Failure, Sharded};
 
 pub(crate) struct RunningReplica<S: Sharded> {
     shard: u16,
-    id: u64,
+    id: ReplicaId,
     node: Node<S>,
     driver: ShardDriver<S>,
     /// [`Node::expectation`] after the last turn. `None` if the node needs its next turn, whatever the mail is.
@@ -63,7 +64,7 @@ impl<S: Sharded> RunningReplica<S> {
         context: &WorkerContext<S>,
         now: Now,
     ) -> Result<Self, Failure> {
-        let id = log.manifest.base.identity.id;
+        let id = ReplicaId(log.manifest.base.identity.id);
         let driver = ShardDriver::new(shard, id, context);
         let shared_reads = Arc::default();
         let ports = Ports {
@@ -93,7 +94,7 @@ impl<S: Sharded> RunningReplica<S> {
         })
     }
 
-    pub(super) const fn id(&self) -> u64 {
+    pub(super) const fn id(&self) -> ReplicaId {
         self.id
     }
 
@@ -108,7 +109,7 @@ impl<S: Sharded> RunningReplica<S> {
     }
 
     /// The replica of this shard that another member has.
-    pub(super) fn replica_at(&self, member: u64) -> Option<u64> {
+    pub(super) fn replica_at(&self, member: MemberId) -> Option<ReplicaId> {
         self.driver.replica_at(member)
     }
 
@@ -119,7 +120,7 @@ impl<S: Sharded> RunningReplica<S> {
         if row.listed().any(|replica| replica.id == self.id) {
             self.progress.checks.follow_table(row.judged_at, row.difference(self.id));
         }
-        for replica in &target.replicas {
+        for replica in &row.replicas {
             self.driver.add_peer(replica.id, replica.home);
         }
         self.relay_server
@@ -138,15 +139,19 @@ impl<S: Sharded> RunningReplica<S> {
         self.has_query_time
     }
 
+    /// The leader that the node knows, or replica 0.
+    fn leader(&self) -> ReplicaId {
+        ReplicaId(self.node.leader_id())
+    }
+
     fn is_leader(&self) -> bool {
-        self.node.leader_id() == self.id
+        self.leader() == self.id
     }
 
     /// The member with the leader that the node knows. `member_id` is the id of this member.
-    pub(crate) fn route_to_leader(&self, member_id: u64) -> Option<Route> {
-        let member =
-            if self.is_leader() { member_id } else { self.driver.member_of(self.node.leader_id())? };
-        Some(Route { term: self.node.term(), member })
+    pub(crate) fn route_to_leader(&self, member_id: MemberId) -> Option<Route> {
+        let member = if self.is_leader() { member_id } else { self.driver.member_of(self.leader())? };
+        Some(Route::new(self.node.term(), member))
     }
 
     /// True if a write that is relayed now, to the leader of `term`, could reach that leader before a write that the node has taken.
@@ -179,7 +184,7 @@ impl<S: Sharded> RunningReplica<S> {
             ShardEvent::ForwardRequest { member, from, body, respond } => {
                 // A member may forward only the batches of its own replica.
                 if self.driver.member_of(from) == Some(member) {
-                    mail.tasks.push(Input::Batch { from, body, respond });
+                    mail.tasks.push(Input::Batch { from: from.0, body, respond });
                 }
             }
             ShardEvent::ForwardOutcome { replica, number, outcome } => {
@@ -188,8 +193,8 @@ impl<S: Sharded> RunningReplica<S> {
                     mail.tasks.push(Input::Responded { number, outcome });
                 }
             }
-            ShardEvent::Unreachable(id) => _ = mail.unreachable.insert(id),
-            ShardEvent::SnapshotSent(id, status) => mail.snapshots.push((id, status)),
+            ShardEvent::Unreachable(id) => _ = mail.unreachable.insert(id.to_node()),
+            ShardEvent::SnapshotSent(id, status) => mail.snapshots.push((id.to_node(), status)),
             ShardEvent::Log(LogReport::Done(done)) => mail.tasks.push(Input::Store(Ok(done))),
             ShardEvent::Log(LogReport::FlushIsNear) => mail.tasks.push(Input::FlushIsNear),
             ShardEvent::Log(LogReport::SnapshotIsLost(index)) => {
@@ -210,7 +215,7 @@ impl<S: Sharded> RunningReplica<S> {
 
     fn receive(
         &mut self,
-        member: u64,
+        member: MemberId,
         mut messages: Vec<Message>,
         mail: &mut Mail<Input<S>>,
         context: &mut WorkerContext<S>,
@@ -231,13 +236,13 @@ impl<S: Sharded> RunningReplica<S> {
     /// Returns true if the node must get this message from `member`. Otherwise the message is handled or dropped here.
     fn screen(
         &mut self,
-        member: u64,
+        member: MemberId,
         message: &mut Message,
         context: &mut WorkerContext<S>,
         now: Now,
     ) -> bool {
         // Messages to other ids are for an earlier replica at this member.
-        if message.to() != self.id {
+        if ReplicaId(message.to()) != self.id {
             return false;
         }
         self.learn_sender(message, member);
@@ -253,8 +258,8 @@ impl<S: Sharded> RunningReplica<S> {
 
     /// A replica that has missed a move knows the new replica neither from its log nor, without the root group, from the table. Its
     /// vote or its ack may still be needed for a majority.
-    fn learn_sender(&self, message: &Message, member: u64) {
-        let from = message.from();
+    fn learn_sender(&self, message: &Message, member: MemberId) {
+        let from = ReplicaId(message.from());
         // Other kinds of message may name another replica than their sender.
         let needs_response = matches!(
             message.r#type(),
@@ -262,7 +267,7 @@ impl<S: Sharded> RunningReplica<S> {
         );
         if needs_response
             && self.driver.member_of(from).is_none()
-            && !self.node.membership().removed.contains(&from)
+            && !self.node.membership().removed.contains(&from.0)
             && Rule::SenderIsLearned.holds()
         {
             self.driver.add_unknown_peer(from, member);
@@ -336,8 +341,9 @@ impl<S: Sharded> RunningReplica<S> {
             .turn(mem::take(mail), now)
             .map_err(|failure| inside(&directory_name(self.shard, self.id), failure))?;
 
-        let leader = self.node.leader_id();
-        let has_heard_of_leader = self.serves || leader != INVALID_ID || !Rule::CallsAwaitLeader.holds();
+        let leader = self.leader();
+        let has_heard_of_leader =
+            self.serves || leader != ReplicaId(INVALID_ID) || !Rule::CallsAwaitLeader.holds();
         self.serves = !context.config().is_spread() || has_heard_of_leader && self.node.takes_calls();
         self.has_query_time = query_time.is_some();
         self.defers_to_leader = self.node.differs()

@@ -10,7 +10,6 @@
 
 use std::mem;
 
-use raftring::MemberId;
 use raftring::raft_rs::Mail;
 
 use super::context::WorkerContext;
@@ -25,6 +24,7 @@ use crate::shards::calls::relay_server::Incoming;
 use crate::shards::calls::routing::CallRouting;
 use crate::shards::storage::logs::LogReport;
 use crate::shards::table::{Row, Table};
+use crate::wire::ids::MemberId;
 use crate::wire::report::short_cause;
 use crate::{Failure, Refusal, Sharded};
 
@@ -132,11 +132,11 @@ impl<S: Sharded> ShardState<S> {
     }
 
     /// Another member has refused a connection, which concerns the node if that member has a replica of this shard.
-    pub(super) fn note_refused(&mut self, member: u64) -> bool {
+    pub(super) fn note_refused(&mut self, member: MemberId) -> bool {
         let Some(peer) = self.phase.replica().and_then(|replica| replica.replica_at(member)) else {
             return false;
         };
-        self.mail.refused.insert(MemberId(peer))
+        self.mail.refused.insert(peer.to_node())
     }
 
     /// Passes the node its row of a new table, if the row or the members have changed.
@@ -209,8 +209,7 @@ impl<S: Sharded> ShardState<S> {
         };
         let Some(dropped) = id.filter(|id| context.table().has_dropped(self.shard, *id)) else { return };
         // The shard may have lost its other replicas since it dropped this one, which is then the last copy.
-        let goes_on =
-            context.reports().leader(self.shard).is_some_and(|(_, led)| !led.voters.contains(&dropped));
+        let goes_on = context.reports().leader(self.shard).is_some_and(|(_, led)| !led.has_voter(dropped));
         if !goes_on && Rule::DroppedReplicaAwaitsLeader.holds() {
             return;
         }

@@ -3,8 +3,8 @@
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
+use raftring::SnapshotStatus;
 use raftring::raftpb::Message;
-use raftring::{MemberId, SnapshotStatus};
 
 use super::barrier::LogJob;
 use crate::apply::progress::Progress;
@@ -19,6 +19,7 @@ use crate::shards::storage::journal::ShardRecord;
 use crate::shards::storage::logs::LogReport;
 use crate::shards::table::Table;
 use crate::wire::health::LeaderFitness;
+use crate::wire::ids::{MemberId, ReplicaId};
 use crate::wire::relay::RelayRequest;
 use crate::{Failure, Refusal, Sharded};
 
@@ -27,7 +28,7 @@ pub(crate) enum WorkerInput<S: Sharded> {
     /// The journal has made this worker's batches durable, up to the batch with this number.
     Durable(u64),
     /// The host of the member with this id has refused a connection.
-    Refused(u64),
+    Refused(MemberId),
     /// The reference is weak, so the queue keeps no table alive that a later one has replaced.
     Table(Weak<Table>),
     /// The reports of all members, and what follows from them for this member.
@@ -57,17 +58,17 @@ pub(crate) enum ShardEvent<S: Sharded> {
     /// An input that only the replica here can take.
     Input(Input<S>),
     /// Raft messages from the member with this id.
-    Messages(u64, Vec<Message>),
+    Messages(MemberId, Vec<Message>),
     /// An [`Input::Batch`] that the replica `from` at `member` has forwarded.
     ForwardRequest {
-        member: u64,
-        from: u64,
+        member: MemberId,
+        from: ReplicaId,
         body: Bytes,
         respond: Box<dyn FnOnce(Bytes) + Send>,
     },
     /// The outcome of a [`Forward`].
     ForwardOutcome {
-        replica: u64,
+        replica: ReplicaId,
         number: u64,
         outcome: Forwarded,
     },
@@ -75,8 +76,8 @@ pub(crate) enum ShardEvent<S: Sharded> {
     RelayRequest(Box<Incoming>),
     /// The outcome of the [`RelayRequest`] with this number.
     RelayOutcome(u64, RequestOutcome),
-    Unreachable(MemberId),
-    SnapshotSent(MemberId, SnapshotStatus),
+    Unreachable(ReplicaId),
+    SnapshotSent(ReplicaId, SnapshotStatus),
     Log(LogReport),
 }
 
@@ -90,11 +91,11 @@ pub(crate) struct Resumed {
 /// What the write barriers of a worker have released in one turn. Each `u16` is a shard.
 pub(crate) struct Outputs<S: Sharded> {
     /// Routes for the transport: a replica and its member, or `None` if the replica is gone.
-    pub(crate) routes: Vec<(u16, u64, Option<u64>)>,
+    pub(crate) routes: Vec<(u16, ReplicaId, Option<MemberId>)>,
     pub(crate) messages: Vec<(u16, Message)>,
     pub(crate) forwards: Vec<Forward>,
     /// Calls for the member with a shard's leader, which may be this one. A [`ShardEvent::RelayOutcome`] must follow each request.
-    pub(crate) relays: Vec<(u64, RelayRequest)>,
+    pub(crate) relays: Vec<(MemberId, RelayRequest)>,
     pub(crate) work: Vec<(u16, Vec<Work<S>>)>,
     pub(crate) log_jobs: Vec<(u16, LogJob)>,
     /// The next batch for the journal, with its number. A batch without records probes the disk.
@@ -106,8 +107,8 @@ pub(crate) struct Outputs<S: Sharded> {
 /// A request to the member with a shard's leader. A [`ShardEvent::ForwardOutcome`] with its number must follow.
 pub(crate) struct Forward {
     pub(crate) shard: u16,
-    pub(crate) replica: u64,
-    pub(crate) member: u64,
+    pub(crate) replica: ReplicaId,
+    pub(crate) member: MemberId,
     pub(crate) number: u64,
     pub(crate) body: Bytes,
 }

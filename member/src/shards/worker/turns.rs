@@ -14,6 +14,7 @@ use crate::limits::ELECTION_TICKS;
 use crate::rules::Rule;
 use crate::shards::registry::ReplicaRegistry;
 use crate::shards::storage::logs::LogReport;
+use crate::wire::ids::MemberId;
 use crate::{Config, Failure, Sharded};
 
 /// A stopping member with spread shards exits after this many ticks without a relayed batch, or after an election
@@ -41,7 +42,7 @@ pub(crate) struct Worker<S: Sharded> {
 impl<S: Sharded> Worker<S> {
     pub(crate) fn new(
         config: &Config,
-        member_id: u64,
+        member_id: MemberId,
         registry: Arc<ReplicaRegistry>,
         shards: impl Iterator<Item = u16>,
         now: Now,
@@ -85,7 +86,7 @@ impl<S: Sharded> Worker<S> {
         &mut self,
         inputs: impl IntoIterator<Item = WorkerInput<S>>,
         now: Now,
-        is_connected: impl Fn(u64) -> bool,
+        is_connected: impl Fn(MemberId) -> bool,
     ) -> Result<(), Failure> {
         for input in inputs {
             self.handle(input, now)?;
@@ -107,7 +108,7 @@ impl<S: Sharded> Worker<S> {
         Ok(())
     }
 
-    fn tick(&mut self, is_connected: impl Fn(u64) -> bool) {
+    fn tick(&mut self, is_connected: impl Fn(MemberId) -> bool) {
         self.context.tick(is_connected);
         if self.have_shards_stopped() {
             self.stopped_ticks += 1;

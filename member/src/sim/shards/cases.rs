@@ -17,6 +17,7 @@ use crate::sim::process::volume_bytes;
 use crate::sim::sweeps::{without, without_panic};
 use crate::sim::world::{FOR_EVER, MS, SECOND};
 use crate::wal::segments;
+use crate::wire::ids::MemberId;
 
 pub(super) const SHARDS: u16 = 5;
 const LOG_BYTES: u64 = 4 << 10;
@@ -243,7 +244,7 @@ fn an_own_log_that_has_lost_what_the_journal_gave_up_is_refused() {
         let (end, name) = ends.next_back().ok_or("nothing was flushed")?;
         dir.disk.write_at(&dir.path(&name), end, &[0]);
         let machine = &world.machines[0];
-        let opened = files::open(&machine.dir, LOG_BYTES, machine.id);
+        let opened = files::open(&machine.dir, LOG_BYTES, machine.id.map(MemberId));
         check(opened.is_ok_and(|files| files.holdings.damaged.len() == 1), || {
             "the damage is not noticed".into()
         })
@@ -261,7 +262,9 @@ fn a_member_that_has_lost_its_journal_its_root_group_or_all_replicas_does_not_st
             for name in dir.names().expect("names").iter().filter(|name| name.starts_with(lost)) {
                 _ = dir.remove_child(name);
             }
-            check(matches!(files::open(dir, LOG_BYTES, id), Err(Failure::Damaged(_))), || "it starts".into())
+            check(matches!(files::open(dir, LOG_BYTES, id.map(MemberId)), Err(Failure::Damaged(_))), || {
+                "it starts".into()
+            })
         };
         assert_eq!(in_cluster(0, case), Ok(()), "{lost}");
     }

@@ -5,14 +5,15 @@ use std::fmt::Write as _;
 use super::World;
 use crate::shards::registry::ReplicaInfo;
 use crate::shards::table::{Placed, Row};
+use crate::wire::ids::MemberId;
 
-fn short_ids(members: &[u64]) -> Vec<u64> {
-    members.iter().map(|id| id % 1_000).collect()
+fn short_ids(members: &[MemberId]) -> Vec<u64> {
+    members.iter().map(|id| id.0 % 1_000).collect()
 }
 
 fn describe_row(row: &Row) -> String {
     let list = |replicas: &[Placed]| {
-        String::from_iter(replicas.iter().map(|it| format!("{}@{} ", it.id, it.home % 1_000)))
+        String::from_iter(replicas.iter().map(|it| format!("{}@{} ", it.id, it.home.0 % 1_000)))
     };
     format!("{}- {}{:?}", list(&row.replicas), list(&row.retired), row.joining)
 }

@@ -9,6 +9,7 @@ use crate::sim::Broken;
 use crate::sim::faults::End;
 use crate::sim::history::check;
 use crate::sim::world::SECOND;
+use crate::wire::ids::MemberId;
 use crate::{Problem, Refusal};
 
 const LAYOUTS: [Shape; 2] = [Shape::EVERYWHERE, Shape::SPREAD];
@@ -48,7 +49,9 @@ fn a_replica_that_differs_does_not_outvote_the_last_right_one_after_a_lost_disk_
             world.run_for(20 * SECOND)?;
             check(named(world) == [wrong], || format!("{:?}", world.problems()))?;
             let leader = world.member(wrong).cluster_view.reports.leader(0).map(|(member, _)| member);
-            check(leader != world.machines[wrong].id, || "the replica that differs leads".into())?;
+            check(leader != world.machines[wrong].id.map(MemberId), || {
+                "the replica that differs leads".into()
+            })?;
             world.follow_cures()
         });
     }

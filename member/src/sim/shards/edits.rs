@@ -10,6 +10,7 @@ use crate::sim::Broken;
 use crate::sim::history::check;
 use crate::sim::operator::{POLL, poll};
 use crate::sim::world::SECOND;
+use crate::wire::ids::MemberId;
 use crate::{Error, Pending, Refusal};
 
 /// A removal waits for the replica moves, and a recovery for its witnesses.
@@ -129,7 +130,7 @@ impl World<'_> {
             })?;
             let are_all_refused =
                 removals.iter().filter(|other| other.member == *member).all(Removal::is_refused);
-            let has_begun = root.tables().iter().any(|table| table.leaving.contains(member));
+            let has_begun = root.tables().iter().any(|table| table.leaving.contains(&MemberId(*member)));
             check(!(are_all_refused && has_begun), || {
                 format!("the removal of member {member} was refused, and has begun")
             })?;
@@ -146,7 +147,7 @@ impl World<'_> {
         let id = self.member(at).id;
         self.switch_off(at);
         self.run_for(REPLACE_AFTER)?;
-        self.run_until(|world| world.cluster.root.table().count_at(id) == 0)?;
+        self.run_until(|world| world.cluster.root.table().count_at(MemberId(id)) == 0)?;
         self.run_until_healthy()
     }
 

@@ -11,6 +11,7 @@ use crate::rules::Rule;
 use crate::sim::faults::End;
 use crate::sim::history::{Step, check};
 use crate::sim::world::SECOND;
+use crate::wire::ids::MemberId;
 use crate::{Error, Problem, Refusal};
 
 const LAYOUTS: [Shape; 2] = [Shape::EVERYWHERE, Shape::SPREAD];
@@ -178,9 +179,11 @@ fn a_snapshot_that_no_member_can_restore_holds_up_no_other_shard() {
         let id = world.member(dead).id;
         world.switch_off(dead);
         world.run_for(REPLACE_AFTER)?;
-        world.poll_until(|world| world.cluster.root.table().shards[1..].iter().all(|row| !row.is_at(id)))?;
+        world.poll_until(|world| {
+            world.cluster.root.table().shards[1..].iter().all(|row| !row.is_at(MemberId(id)))
+        })?;
         world.run_for(20 * SECOND)?;
-        let attempts = world.cluster.root.table().shards[0].next_id - 4;
+        let attempts = world.cluster.root.table().shards[0].next_id.0 - 4;
         check(attempts == 2 && named_failures(world).len() == 2, || {
             format!("{attempts}: {:?}", world.problems())
         })?;

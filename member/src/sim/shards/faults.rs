@@ -8,6 +8,7 @@ use crate::sim::Broken;
 use crate::sim::faults::{End, Fault, Strike};
 use crate::sim::history::Step;
 use crate::sim::world::SECOND;
+use crate::wire::ids::MemberId;
 use crate::wire::membership::Membership;
 
 #[derive(Clone, Copy, Debug)]
@@ -130,7 +131,7 @@ impl World<'_> {
             }
             ShardFault::CancelRemovals => {
                 for member in self.cluster.root.table().leaving.clone() {
-                    self.cancel_removal(at, member);
+                    self.cancel_removal(at, member.0);
                 }
             }
             ShardFault::SuspendMoves => self.suspend_moves(at, until - self.now),
@@ -153,8 +154,9 @@ impl World<'_> {
     /// The id of this machine's member, if a replica of the shard can move there now.
     fn target_of_move(&self, shard: u16, to: usize) -> Option<u64> {
         let table = self.cluster.root.table();
-        let is_free = |home: &u64| table.row(shard).is_some_and(|row| !row.is_moving() && !row.is_at(*home));
-        self.machines[to].id.filter(|id| table.members.contains(id) && is_free(id))
+        let is_free =
+            |home: &u64| table.row(shard).is_some_and(|row| !row.is_moving() && !row.is_at(MemberId(*home)));
+        self.machines[to].id.filter(|id| table.members.contains(&MemberId(*id)) && is_free(id))
     }
 
     /// Returns when the table has begun to move the replica with this rank.
@@ -169,11 +171,11 @@ impl World<'_> {
     fn may_shrink(&self) -> bool {
         let table = self.cluster.root.table();
         let root = self.cluster.root.membership();
-        let has_disk = |member: &u64| self.machines.iter().any(|machine| machine.id == Some(*member));
+        let has_disk = |member: &MemberId| self.machines.iter().any(|machine| machine.id == Some(member.0));
         let is_placed = |(shard, row): (u16, &Row)| {
             let has_row = |membership: &Membership| {
                 membership.members.len() == row.replicas.len()
-                    && row.replicas.iter().all(|it| membership.is_voter(it.id) && has_disk(&it.home))
+                    && row.replicas.iter().all(|it| membership.is_voter(it.id.0) && has_disk(&it.home))
             };
             let mut replicas = self.members().map(|(_, member)| member.registry.replica(shard));
             row.replicas.len() >= 3
@@ -183,7 +185,7 @@ impl World<'_> {
         let is_removing =
             self.cluster.removals.iter().any(|removal| root.members.contains_key(&removal.member));
         table.members.len() >= 3
-            && root.voters().eq(table.members.iter().copied())
+            && root.voting_members().eq(table.members.iter().copied())
             && table.members.iter().all(has_disk)
             && !is_removing
             && !self.cluster.has_rebuild
@@ -224,5 +226,5 @@ impl World<'_> {
 
 fn begin_move(row: &mut Row, rank: usize, home: u64) {
     let replaces = Some(row.replicas[rank % row.replicas.len()].id);
-    row.joining = Some(Joining { id: row.add(home), replaces });
+    row.joining = Some(Joining { id: row.add(MemberId(home)), replaces });
 }

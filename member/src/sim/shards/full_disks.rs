@@ -8,6 +8,7 @@ use crate::rules::Rule;
 use crate::sim::Broken;
 use crate::sim::history::check;
 use crate::sim::world::{FOR_EVER, MS, SECOND};
+use crate::wire::ids::MemberId;
 use crate::{Error, Problem, Refusal};
 
 /// The clients fill this room within a minute.
@@ -32,7 +33,7 @@ fn shrink_disks(world: &mut World<'_>, small: &[usize]) {
 }
 
 fn replicas_at(world: &World<'_>, at: usize) -> usize {
-    world.machines[at].id.map_or(0, |id| world.cluster.root.table().count_at(id))
+    world.machines[at].id.map_or(0, |id| world.cluster.root.table().count_at(MemberId(id)))
 }
 
 /// tikv/pd#4805.
@@ -88,7 +89,7 @@ fn three_full_members_are_backed_up_and_new_members_relieve_them() {
         for shard in 0..SHARDS {
             let (leader, _) = world.member(0).cluster_view.reports.leader(shard).ok_or("no leader")?;
             let seen = world.cluster.histories[usize::from(shard)].seen;
-            let backup = world.back_up(world.machine_of(leader).ok_or("no machine")?, shard);
+            let backup = world.back_up(world.machine_of(leader.0).ok_or("no machine")?, shard);
             world.run_for(SECOND)?;
             world.read_backup(shard, seen, backup)?.ok_or("a full member cannot be backed up")?;
         }

@@ -16,6 +16,7 @@ use crate::sim::network::Cut;
 use crate::sim::operator::begin;
 use crate::sim::world::{FOR_EVER, MS, SECOND};
 use crate::wire::command::{Command, Kind};
+use crate::wire::ids::MemberId;
 use crate::wire::relay::RelayedCall;
 use crate::{MoveObstacle, Problem};
 
@@ -69,7 +70,7 @@ fn a_dead_member_is_replaced_beside_a_broken_link() {
         world.endure(Impairment::BrokenLink(one, other))?;
         let id = world.member(dead).id;
         world.switch_off(dead);
-        world.run_until(|world| world.cluster.root.table().count_at(id) == 0)?;
+        world.run_until(|world| world.cluster.root.table().count_at(MemberId(id)) == 0)?;
         world.run_until_served()?;
         world.repair()
     });
@@ -166,10 +167,10 @@ fn the_replicas_of_a_member_that_hangs_or_cannot_keep_up_are_replaced() {
             let id = world.member(1).id;
             world.endure(impairment)?;
             world.run_for(4 * REPLACE_AFTER)?;
-            check(world.cluster.root.table().count_at(id) == 0, || world.describe())?;
+            check(world.cluster.root.table().count_at(MemberId(id)) == 0, || world.describe())?;
             check(!world.problems().is_empty(), || "it is no longer named".into())?;
             world.repair()?;
-            check(world.cluster.root.table().count_at(id) > 0, || "it gets no replica again".into())
+            check(world.cluster.root.table().count_at(MemberId(id)) > 0, || "it gets no replica again".into())
         });
     }
 }
@@ -278,7 +279,7 @@ fn a_move_without_progress_is_reported_and_its_target_is_avoided() {
         let id = world.member(1).id;
         world.remove(0, id);
         world.run_for(20 * SECOND)?;
-        let waiting = || world.cluster.root.table().shards.iter().filter(|row| row.is_at(id));
+        let waiting = || world.cluster.root.table().shards.iter().filter(|row| row.is_at(MemberId(id)));
         check(waiting().all(|row| row.joining.is_some()), || world.describe())?;
         for _ in 0..3 {
             world.run_for(100 * SECOND)?;
@@ -378,7 +379,9 @@ fn a_suspension_holds_for_its_time_although_one_clock_is_wrong() {
             world.run_for(3 * REPLACE_AFTER)?;
             check(world.cluster.root.table().absent.is_empty(), || "the suspension has no effect".into())?;
             world.run_for(2 * REPLACE_AFTER)?;
-            check(world.cluster.root.table().count_at(id) == 0, || "the suspension does not end".into())
+            check(world.cluster.root.table().count_at(MemberId(id)) == 0, || {
+                "the suspension does not end".into()
+            })
         });
     }
 }

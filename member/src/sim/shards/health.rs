@@ -9,6 +9,7 @@ use crate::shards::storage::files::is_of_shard;
 use crate::sim::Broken;
 use crate::sim::history::check;
 use crate::sim::operator::POLL;
+use crate::wire::ids::MemberId;
 
 impl World<'_> {
     /// Until each member that runs has served a new write and a new read in each shard.
@@ -61,8 +62,11 @@ impl World<'_> {
             machine.app.member().is_some_and(|member| {
                 let health = &member.cluster_view.health;
                 let lists = [&health.leaderless, &health.under_replicated, &health.failed, &health.moving];
-                let own =
-                    table.shards.iter().filter(|row| row.listed().any(|it| it.home == member.id)).count();
+                let own = table
+                    .shards
+                    .iter()
+                    .filter(|row| row.listed().any(|it| it.home == MemberId(member.id)))
+                    .count();
                 let directories =
                     || machine.dir.names().expect("names").iter().filter(|it| is_of_shard(it)).count();
                 lists.iter().all(|it| it.is_empty())
@@ -103,7 +107,7 @@ impl World<'_> {
     pub(super) fn homes_of(&self, shard: u16) -> Vec<usize> {
         let replicas = self.cluster.root.table().row(shard).into_iter().flat_map(|row| &row.replicas);
         replicas
-            .filter_map(|replica| self.machines.iter().position(|it| it.id == Some(replica.home)))
+            .filter_map(|replica| self.machines.iter().position(|it| it.id == Some(replica.home.0)))
             .collect()
     }
 }

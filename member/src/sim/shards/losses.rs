@@ -84,7 +84,7 @@ impl World<'_> {
         match answer {
             Ok(()) => check(remaining == 0, || "a member that was declared lost is still there".into())?,
             Err(Error::Refused(_)) => {
-                check(remaining == members.len(), || "a refused call has fenced a member".into())?
+                check(remaining == members.len(), || "a refused call has removed a member".into())?
             }
             Err(_) => {}
         }
@@ -352,9 +352,14 @@ impl World<'_> {
         let machine = &self.machines[at];
         let mut ids = Vec::new();
         for name in set_aside::list(&machine.dir).map_err(|error| error.to_string())? {
-            let replica = name.strip_prefix("set-aside-").and_then(replica_of).ok_or("a wrong name")?;
-            let files =
-                machine.app.state_files.get(&replica).map(|state| state.after_crash()).unwrap_or_default();
+            let (shard, replica) =
+                name.strip_prefix("set-aside-").and_then(replica_of).ok_or("a wrong name")?;
+            let files = machine
+                .app
+                .state_files
+                .get(&(shard, replica.0))
+                .map(|state| state.after_crash())
+                .unwrap_or_default();
             let state = set_aside::read_state(&machine.dir.child(&name), || Ok(ShardList(files, 0)));
             let ShardList(list, _) = state.map_err(|failure| format!("{name}: {failure}"))?;
             ids.extend(list.writes.iter().map(|[id, ..]| *id));

@@ -51,7 +51,7 @@ use std::collections::BTreeMap;
 use std::io;
 
 use bytes::Bytes;
-use raftring::{MemberId, Message, SnapshotStatus};
+use raftring::{Message, SnapshotStatus};
 
 use self::clients::{Call, EarlyAnswer, FailedCall, Repeater};
 use self::edits::Removal;
@@ -74,6 +74,7 @@ use crate::apply::applier::StateView;
 use crate::disk::Dir as _;
 use crate::shards::storage::files::ROOT;
 use crate::shards::table::Root;
+use crate::wire::ids::{MemberId, ReplicaId};
 use crate::{Failure, ReplicaKey};
 
 type World<'a> = super::world::World<'a, WithShards>;
@@ -138,7 +139,7 @@ enum ShardsEvent {
     Wake(Thread),
     Run(Thread),
     SaveView(u16, Box<StateView>),
-    SnapshotSent(u16, MemberId, SnapshotStatus),
+    SnapshotSent(u16, ReplicaId, SnapshotStatus),
 }
 
 impl Cluster for WithShards {
@@ -233,11 +234,11 @@ impl Cluster for WithShards {
         body: &Bytes,
         responder: Responder,
     ) -> Option<Responder> {
-        world.router(at).serve(member, body, responder, world.elapsed())
+        world.router(at).serve(MemberId(member), body, responder, world.elapsed())
     }
 
     fn note_refused(world: &World<'_>, at: usize, member: u64) {
-        world.router(at).note_refused(member);
+        world.router(at).note_refused(MemberId(member));
     }
 
     fn faults(&self) -> &'static [(u64, Fault<ShardFault>)] {

@@ -14,6 +14,7 @@ use crate::sim::history::{Step, check};
 use crate::sim::network::Cut;
 use crate::sim::sweeps::without;
 use crate::sim::world::{FOR_EVER, MS, SECOND};
+use crate::wire::ids::{MemberId, ReplicaId};
 
 const GROWING: Shape = Shape { initial: 3, ..Shape::SPREAD };
 
@@ -43,7 +44,7 @@ pub(super) fn assert_needs(
 }
 
 fn has_replica(world: &World<'_>, at: usize) -> bool {
-    world.machines[at].id.is_some_and(|id| world.cluster.root.table().count_at(id) > 0)
+    world.machines[at].id.is_some_and(|id| world.cluster.root.table().count_at(MemberId(id)) > 0)
 }
 
 /// A member loses its replicas while it is cut off, and gets new ones when it is back.
@@ -92,7 +93,7 @@ fn a_shard_that_has_moved_away_and_back_does_not_replay_its_old_records() {
         }
         let home = world.member(0).id;
         world.network.shard_snapshot_time = 2 * SECOND;
-        world.change_row(0, |row| row.retire(|replica| replica.home == home))?;
+        world.change_row(0, |row| row.retire(|replica| replica.home == MemberId(home)))?;
         world.run_until(|world| world.machines[0].app.state_replicas[0] > 3)?;
         world.end(0, End::PowerCut);
         world.repair()
@@ -114,7 +115,7 @@ fn a_start_with_an_old_table_deletes_no_replica_and_revives_none() {
         world.hold_moves(0)?;
         let at = world.homes_of(0)[1];
         let home = world.member(at).id;
-        world.change_row(0, |row| row.retire(|replica| replica.home == home))?;
+        world.change_row(0, |row| row.retire(|replica| replica.home == MemberId(home)))?;
         world.run_until(|world| world.machines[at].app.deleted[0] > 0)?;
         restart_with_old_table(world, at)?;
         world.release_moves()?;
@@ -180,7 +181,7 @@ fn a_move_that_is_called_off_as_it_completes_leaves_three_replicas() {
             })?;
             let id = world.member(5).id;
             mishap(world, id);
-            world.run_until(|world| world.cluster.root.table().count_at(id) == 0)?;
+            world.run_until(|world| world.cluster.root.table().count_at(MemberId(id)) == 0)?;
             world.run_until_healthy()?;
             check((0..SHARDS).all(|shard| world.homes_of(shard).len() == 3), || world.describe())
         });
@@ -241,7 +242,7 @@ fn a_member_is_removed_only_after_slow_leaders_have_answered_its_calls() {
     assert_needs(&[Rule::RemovedMemberFinishesCalls], Shape::SPREAD, |world| {
         let id = world.member(1).id;
         world.remove(0, id);
-        world.run_until(|world| world.cluster.root.table().count_at(id) == 0)?;
+        world.run_until(|world| world.cluster.root.table().count_at(MemberId(id)) == 0)?;
         // The member has not applied that table yet, unless it was the first to do so.
         let until = world.now + 2 * SECOND;
         for shard in 0..SHARDS {
@@ -268,7 +269,7 @@ fn a_removal_whose_table_its_member_has_skipped_is_not_refused() {
         world.network.shard_snapshot_time = 5 * SECOND;
         let id = world.member(2).id;
         world.remove(0, id);
-        world.run_until(|world| world.cluster.root.table().leaving.contains(&id))?;
+        world.run_until(|world| world.cluster.root.table().leaving.contains(&MemberId(id)))?;
         world.machines[0].app.hangs_until.insert(Thread::Supervisor, FOR_EVER);
         world.cancel_removal(1, id);
         world.run_until(|world| world.cluster.root.table().leaving.is_empty())?;
@@ -294,7 +295,7 @@ fn a_relayed_write_does_not_overtake_one_at_a_deposed_leader() {
             world.machines[at].app.member()?.cluster_view.reports.leader(0).map(|(member, _)| member)
         };
         let home = leader_of(world, 0).ok_or("no leader")?;
-        let at = world.machine_of(home).ok_or("the leader does not run")?;
+        let at = world.machine_of(home.0).ok_or("the leader does not run")?;
         let resume = world.now + 3 * SECOND;
         world.network.shard_cuts.insert((at, 0), resume + 3 * MS);
         world.write(at, 0, None);
@@ -354,7 +355,7 @@ fn a_silent_member_is_replaced_only_after_a_suspension() {
         world.suspend_moves(0, 4 * REPLACE_AFTER);
         world.switch_off(4);
         world.run_for(3 * REPLACE_AFTER)?;
-        check(world.cluster.root.table().shards.iter().all(|row| row.next_id == 4), || {
+        check(world.cluster.root.table().shards.iter().all(|row| row.next_id == ReplicaId(4)), || {
             "a replica has moved".into()
         })?;
         world.run_until(|world| !has_replica(world, 4))?;

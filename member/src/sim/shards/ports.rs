@@ -9,7 +9,7 @@ use std::vec::Drain;
 use bytes::Bytes;
 use raft::eraftpb;
 use raftring::raft_rs::from_raft_rs;
-use raftring::{MemberId, Message, RequestError, SnapshotStatus};
+use raftring::{Message, RequestError, SnapshotStatus};
 
 use super::process::Member;
 use super::state::ShardList;
@@ -33,6 +33,7 @@ use crate::sim::world::Event;
 use crate::sim::world::SECOND;
 use crate::sim::{Broken, SimDir};
 use crate::snapshot::snapshot_file;
+use crate::wire::ids::{MemberId, ReplicaId};
 
 /// A snapshot that arrives at an even rate.
 pub(super) struct Transfer {
@@ -83,7 +84,7 @@ impl SupervisorPorts for Ports<'_, '_> {
         self.world.machines[self.at].clocks(self.world.now)
     }
 
-    fn connectivity(&self, member: u64) -> Connectivity {
+    fn connectivity(&self, MemberId(member): MemberId) -> Connectivity {
         let Self { world, at, .. } = self;
         let view = world.machines[*at].process.as_ref().expect("the root group runs").view();
         let Some(other) = world.machine_at(view.membership.url_of(member)) else { return Connectivity::Down };
@@ -100,7 +101,7 @@ impl SupervisorPorts for Ports<'_, '_> {
         }
     }
 
-    fn link_counters(&self, member: u64) -> LinkCounters {
+    fn link_counters(&self, MemberId(member): MemberId) -> LinkCounters {
         const PROBE_INTERVAL: u64 = 4 * SECOND;
         let Self { world, at, .. } = self;
         let Some(other) = world.machine_of(member) else { return LinkCounters::default() };
@@ -111,7 +112,7 @@ impl SupervisorPorts for Ports<'_, '_> {
         }
     }
 
-    fn send_report(&mut self, member: u64, report: Bytes) {
+    fn send_report(&mut self, MemberId(member): MemberId, report: Bytes) {
         self.world.send_report(self.at, member, report);
     }
 
@@ -121,8 +122,8 @@ impl SupervisorPorts for Ports<'_, '_> {
 }
 
 impl WorkerPorts<ShardList> for Ports<'_, '_> {
-    fn member(&self) -> u64 {
-        self.id()
+    fn member(&self) -> MemberId {
+        MemberId(self.id())
     }
 
     fn append(&mut self, batch: u64, mut records: Vec<ShardRecord>) -> Result<(), Failure> {
@@ -132,11 +133,11 @@ impl WorkerPorts<ShardList> for Ports<'_, '_> {
         Ok(())
     }
 
-    fn set_route(&mut self, shard: u16, replica: u64, member: Option<u64>) {
+    fn set_route(&mut self, shard: u16, replica: ReplicaId, member: Option<MemberId>) {
         let routes = &mut self.own().routes;
         match member {
-            Some(member) => routes.insert((shard, replica), member),
-            None => routes.remove(&(shard, replica)),
+            Some(member) => routes.insert((shard, replica.0), member.0),
+            None => routes.remove(&(shard, replica.0)),
         };
     }
 
@@ -151,7 +152,7 @@ impl WorkerPorts<ShardList> for Ports<'_, '_> {
                 Packet::Message { traffic: Traffic::Shard(shard), message: Box::new(message), file: None };
             // The transport notices only some of its losses.
             if self.world.send(self.at, member, packet).is_none() && self.world.random(4) == 0 {
-                self.world.router(self.at).push(shard, ShardEvent::Unreachable(MemberId(replica)));
+                self.world.router(self.at).push(shard, ShardEvent::Unreachable(ReplicaId(replica)));
             }
         }
     }
@@ -159,7 +160,7 @@ impl WorkerPorts<ShardList> for Ports<'_, '_> {
     fn request(
         &mut self,
         shard: u16,
-        member: u64,
+        MemberId(member): MemberId,
         body: Bytes,
         timeout: Duration,
         event: impl FnOnce(Result<Bytes, RequestError>) -> ShardEvent<ShardList> + Send + 'static,
@@ -202,8 +203,8 @@ impl WorkerPorts<ShardList> for Ports<'_, '_> {
 }
 
 impl LogPorts<SimDir> for Ports<'_, '_> {
-    fn member(&self) -> u64 {
-        self.id()
+    fn member(&self) -> MemberId {
+        MemberId(self.id())
     }
 
     fn send_snapshot(&mut self, shard: u16, dir: &SimDir, message: eraftpb::Message) {
@@ -231,7 +232,7 @@ impl LogPorts<SimDir> for Ports<'_, '_> {
         if status == SnapshotStatus::Finish {
             world.cluster.transfers.push(Transfer { shard, receiver: member, bytes, time: now..time });
         }
-        world.schedule(time, *at, Event::Own(ShardsEvent::SnapshotSent(shard, MemberId(replica), status)));
+        world.schedule(time, *at, Event::Own(ShardsEvent::SnapshotSent(shard, ReplicaId(replica), status)));
     }
 
     fn open_snapshot(&mut self, dir: &SimDir, index: u64) -> io::Result<Box<dyn Read + Send>> {
@@ -290,6 +291,6 @@ impl World<'_> {
                 return;
             }
         }
-        self.router(at).receive(shard, member, &mut vec![message]);
+        self.router(at).receive(shard, MemberId(member), &mut vec![message]);
     }
 }

@@ -13,6 +13,7 @@ use crate::sim::history::check;
 use crate::sim::operator::POLL;
 use crate::sim::sweeps::without;
 use crate::sim::world::SECOND;
+use crate::wire::ids::MemberId;
 
 /// Each of three zones has a replica of every shard.
 const THREE_ZONES: Shape = Shape { machines: 6, initial: 6, replicas: 3, zones: 3 };
@@ -120,6 +121,6 @@ fn the_leadership_of_the_root_group_does_not_return_to_a_member_that_is_leaving(
             world.run_for(POLL)?;
             check(world.leader() != Some(1), || "the leadership returns".into())?;
         }
-        check(world.cluster.root.table().leaving == [id], || "the member has left already".into())
+        check(world.cluster.root.table().leaving == [MemberId(id)], || "the member has left already".into())
     });
 }

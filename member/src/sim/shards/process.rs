@@ -34,6 +34,7 @@ use crate::sim::history::{List, check};
 use crate::sim::process::volume_bytes;
 use crate::sim::{Broken, SimDir};
 use crate::wal::manifest;
+use crate::wire::ids::MemberId;
 use crate::{Failure, Pending, Refusal};
 
 pub(super) struct Process {
@@ -252,8 +253,9 @@ impl World<'_> {
             process.opening.take().expect("a process starts once").into_files();
         let router = &process.router;
         let registry = router.registry();
-        let worker =
-            |number| Worker::new(router.config(), id, Arc::clone(registry), router.shards_of(number), now);
+        let worker = |number| {
+            Worker::new(router.config(), MemberId(id), Arc::clone(registry), router.shards_of(number), now)
+        };
         let calls = Arc::new(ShardCalls::new(Arc::clone(router), process.root.clone()));
         let submitter = Arc::clone(calls.submitter());
         let supervisor = Supervisor::new(
@@ -325,7 +327,7 @@ impl World<'_> {
                 supervisor.finish(Some(&Failure::Removed));
             }
             let machine = &self.machines[at];
-            keep_replicas_of_removed(&machine.dir, &machine.config, id, Path::new(""));
+            keep_replicas_of_removed(&machine.dir, &machine.config, MemberId(id), Path::new(""));
         }
         if self.cluster.losses.permit == Permit::Lossy {
             self.salvage_removed(at)?;

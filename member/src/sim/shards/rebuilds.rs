@@ -10,6 +10,7 @@ use crate::sim::faults::End;
 use crate::sim::history::{List, check};
 use crate::sim::world::SECOND;
 use crate::wal::manifest;
+use crate::wire::ids::{MemberId, ReplicaId};
 
 /// The prefix of a replica's directory that was moved by mistake.
 const AWAY: &str = "away-";
@@ -20,7 +21,7 @@ impl World<'_> {
         let names = self.machines[at].dir.names().expect("names").into_iter();
         let replicas =
             names.filter_map(|name| Some((replica_of(&name).filter(|(of, _)| *of == shard)?.1, name)));
-        replicas.max().map(|(id, name)| (name, id))
+        replicas.max().map(|(id, name)| (name, id.0))
     }
 
     /// Kills the process, and deletes the manifest of the replica's own log.
@@ -58,13 +59,13 @@ impl World<'_> {
     pub(super) fn has_only_damaged_replica(&self, at: usize) -> bool {
         let is_damaged = |name: &String| {
             replica_of(name.trim_start_matches(AWAY))
-                .is_some_and(|(shard, id)| self.cluster.damaged.contains(&(at, shard, id)))
+                .is_some_and(|(shard, id)| self.cluster.damaged.contains(&(at, shard, id.0)))
         };
         let mut names = self.machines[at].dir.names().expect("names");
         names.retain(|name| is_of_shard(name.trim_start_matches(AWAY)));
         // An interrupted creation or deletion may have left other directories.
         names.iter().any(is_damaged)
-            && self.cluster.root.table().count_at(self.machines[at].id.unwrap_or(0)) <= names.len()
+            && self.cluster.root.table().count_at(MemberId(self.machines[at].id.unwrap_or(0))) <= names.len()
     }
 
     /// A replica that stops only itself must not hide a bug.
@@ -76,7 +77,7 @@ impl World<'_> {
                 continue;
             };
             let is_explained =
-                failure.cause.contains(List::FAILURE) || self.cluster.damaged.contains(&(at, shard, id));
+                failure.cause.contains(List::FAILURE) || self.cluster.damaged.contains(&(at, shard, id.0));
             check(is_explained, || format!("shard {shard} fails: {}", failure.cause))?;
         }
         Ok(())
@@ -92,10 +93,16 @@ impl World<'_> {
     /// Repeats the call at any member while the table has this replica.
     pub(super) fn rebuild_until_dropped(&mut self, at: usize, shard: u16, id: u64) -> Result<(), Broken> {
         let deadline = self.now + PATIENCE;
-        while self.cluster.root.table().row(shard).is_some_and(|row| row.listed().any(|it| it.id == id)) {
+        while self
+            .cluster
+            .root
+            .table()
+            .row(shard)
+            .is_some_and(|row| row.listed().any(|it| it.id == ReplicaId(id)))
+        {
             check(self.now < deadline, || format!("replica {id} is not rebuilt: {}", self.describe()))?;
             let caller = self.random_machine();
-            if self.cluster.root.table().shards[usize::from(shard)].has(id)
+            if self.cluster.root.table().shards[usize::from(shard)].has(ReplicaId(id))
                 && let Some(call) = self.rebuild(caller, shard, at)
             {
                 drop(self.await_answer(call)?);

@@ -14,6 +14,7 @@ use crate::sim::faults::End;
 use crate::sim::history::check;
 use crate::sim::network::Cut;
 use crate::sim::world::{FOR_EVER, SECOND};
+use crate::wire::ids::MemberId;
 use crate::{Error, MoveObstacle, Refusal};
 
 const SEVEN: Shape = Shape { machines: 7, initial: 7, ..Shape::SPREAD };
@@ -282,7 +283,7 @@ fn writes_that_the_survivor_had_not_synced_are_set_aside() {
         let (mut homes, others) = hold_placement(world)?;
         world.pause_clients()?;
         let (leader, _) = world.member(others[0]).cluster_view.reports.leader(0).ok_or("no leader")?;
-        homes.sort_by_key(|at| world.machines[*at].id == Some(leader));
+        homes.sort_by_key(|at| world.machines[*at].id == Some(leader.0));
         let [one, other, survivor] = homes;
         world.machines[survivor].app.hangs_until.insert(Thread::Journal, FOR_EVER);
         world.write(one, 0, None);
@@ -340,7 +341,7 @@ fn a_replica_that_a_move_has_retired_goes_on_if_it_is_the_last() {
             // The table drops a replica only after both others have applied its removal, and this one does not.
             world.machines[other].app.hangs_until.insert(Thread::State(0), FOR_EVER);
             let home = world.member(retired).id;
-            world.change_row(0, |row| row.retire(|replica| replica.home == home))?;
+            world.change_row(0, |row| row.retire(|replica| replica.home == MemberId(home)))?;
             if has_removed_itself {
                 world.run_for(3 * SECOND)?;
             }

@@ -11,11 +11,12 @@ use crate::sim::Broken;
 use crate::sim::faults::End;
 use crate::sim::history::check;
 use crate::sim::world::SECOND;
+use crate::wire::ids::ReplicaId;
 
 impl World<'_> {
     /// A replica has one key in all its starts, and no other replica has that key.
     pub(super) fn open_rows(&mut self, at: usize, shard: u16, replica: u64) -> Result<(), Broken> {
-        let key = self.member(at).keys.get().of(shard, replica);
+        let key = self.member(at).keys.get().of(shard, ReplicaId(replica));
         let rows = &mut self.machines[at].app.rows;
         rows.entry(key).or_insert((shard, replica));
         let keys = rows.iter().filter(|(_, owner)| **owner == (shard, replica)).map(|(key, _)| *key);
@@ -29,10 +30,14 @@ impl World<'_> {
         let dir = &machine.dir;
         let garbage = machine.app.rows.extract_if(.., |key, _| keys.is_garbage(*key, dir).unwrap_or(false));
         for (_, (shard, replica)) in garbage {
-            let is_listed =
-                self.cluster.root.table().shards[usize::from(shard)].listed().any(|it| it.id == replica);
-            let is_kept =
-                dir.names().unwrap_or_default().iter().any(|name| replica_in(name) == Some((shard, replica)));
+            let is_listed = self.cluster.root.table().shards[usize::from(shard)]
+                .listed()
+                .any(|it| it.id == ReplicaId(replica));
+            let is_kept = dir
+                .names()
+                .unwrap_or_default()
+                .iter()
+                .any(|name| replica_in(name) == Some((shard, ReplicaId(replica))));
             check(!is_listed && !is_kept, || {
                 format!("the rows of replica {replica} of shard {shard} are deleted")
             })?;
@@ -44,7 +49,11 @@ impl World<'_> {
     pub(super) fn has_no_garbage(&self, at: usize) -> bool {
         let machine = &self.machines[at];
         let names = machine.dir.names().expect("names");
-        machine.app.rows.values().all(|owner| names.iter().any(|name| replica_in(name) == Some(*owner)))
+        machine
+            .app
+            .rows
+            .values()
+            .all(|&(shard, id)| names.iter().any(|name| replica_in(name) == Some((shard, ReplicaId(id)))))
     }
 }
 

@@ -80,7 +80,7 @@ fn submit_and_kill(world: &mut World<'_>, caller: usize, round: u64) -> Result<(
     }
     world.run_for(round * 500)?;
     let leader = world.member(caller).cluster_view.reports.leader(0).map(|(member, _)| member);
-    if let Some(at) = leader.and_then(|member| world.machine_of(member)).filter(|at| *at != caller) {
+    if let Some(at) = leader.and_then(|member| world.machine_of(member.0)).filter(|at| *at != caller) {
         world.end(at, End::Kill);
     }
     world.run_for(SECOND)

@@ -33,6 +33,7 @@ use crate::sim::threads::{GroupThread, fix_election_timeout};
 use crate::sim::world::{Event, Handled, MS, SECOND, mix};
 use crate::sim::{Broken, SimDir};
 use crate::wal::segments::Done;
+use crate::wire::ids::{MemberId, ReplicaId};
 use crate::{Config, Failure};
 
 /// A thread that hangs looks at this interval whether the fault has ended early.
@@ -188,10 +189,16 @@ impl World<'_> {
         let member = process.member.as_mut().expect("the shards run");
         let router = &process.router;
         let root = process.root.view();
-        member.awaited =
-            awaited(router.config(), member.id, router.registry(), &router.table(), &root.membership).0;
+        member.awaited = awaited(
+            router.config(),
+            MemberId(member.id),
+            router.registry(),
+            &router.table(),
+            &root.membership,
+        )
+        .0;
         if let Some(wait) = &mut member.start_wait
-            && matches!(wait.poll(router, || root, member.id, 0, now)?, Awaited::Nothing)
+            && matches!(wait.poll(router, || root, MemberId(member.id), 0, now)?, Awaited::Nothing)
         {
             member.start_wait = None;
         }
@@ -234,7 +241,8 @@ impl World<'_> {
         for (shard, node) in worker.nodes() {
             fix_election_timeout(&mut node.node().raft, mix(self.seed ^ u64::from(shard) << 32), self.now);
         }
-        let is_connected = |member| self.machine_of(member).is_some_and(|other| self.are_linked(at, other));
+        let is_connected =
+            |MemberId(member)| self.machine_of(member).is_some_and(|other| self.are_linked(at, other));
         if let Err(failure) = worker.turn(inputs, self.machines[at].clocks(self.now), is_connected) {
             return Ok(Err(failure));
         }
@@ -310,7 +318,7 @@ impl World<'_> {
             task.run(logs, &router, &mut Ports::new(self, at))?;
             if let Some(shard) = deleted.filter(|_| !self.machines[at].dir.disk.has_failed()) {
                 let replica = router.registry().replica(shard).id().expect("a closed replica has its id");
-                self.machines[at].app.deleted[usize::from(shard)] = replica;
+                self.machines[at].app.deleted[usize::from(shard)] = replica.0;
                 self.counts.deleted_replicas += 1;
             }
             if !is_commit {
@@ -337,7 +345,7 @@ impl World<'_> {
     fn run_state(&mut self, at: usize, shard: u16) -> Result<(), Broken> {
         let replica = self.member(at).registry.replica(shard).id();
         let app = &self.machines[at].app;
-        let is_corrupt = replica.is_some_and(|id| app.corrupt == Some((shard, id)));
+        let is_corrupt = replica.is_some_and(|id| app.corrupt == Some((shard, id.0)));
         let fails = app.fails.filter(|(failing, _)| *failing == shard).map(|(_, step)| step);
         let fails = fails.or_else(|| is_corrupt.then_some(Step::Apply));
         let result = match self.state(at, shard).unopened.take() {
@@ -366,16 +374,16 @@ impl World<'_> {
     fn open_state(&mut self, at: usize, unopened: UnopenedReplica<SimDir>, fails: Option<Step>) -> Handled {
         let shard = unopened.shard;
         let replica = unopened.replica();
-        self.open_rows(at, shard, replica)?;
+        self.open_rows(at, shard, replica.0)?;
         let machine = &mut self.machines[at];
         let app = &mut machine.app;
-        check(replica > app.deleted[usize::from(shard)], || {
+        check(replica > ReplicaId(app.deleted[usize::from(shard)]), || {
             format!("replica {replica} of shard {shard} is back")
         })?;
         let kept = &mut app.states[usize::from(shard)];
-        if mem::replace(&mut app.state_replicas[usize::from(shard)], replica) != replica {
+        if mem::replace(&mut app.state_replicas[usize::from(shard)], replica.0) != replica.0 {
             *kept = List::new(kept.kinds);
-            app.state_files.insert((shard, replica), kept.reopen());
+            app.state_files.insert((shard, replica.0), kept.reopen());
         }
         let mut list = kept.reopen();
         list.fails = fails;
@@ -384,7 +392,7 @@ impl World<'_> {
         let opened = catching(|| open_state(unopened, new_state, *app_version, logger.clone()));
         Ok(opened.map(|(resumed, queue)| {
             let state = self.state(at, shard);
-            state.replica = Some(replica);
+            state.replica = Some(replica.0);
             state.queue = Some(queue);
             self.router(at).push(shard, ShardEvent::Start(resumed));
         }))

@@ -176,7 +176,7 @@ impl<S: Sharded> Appliers<S> {
         let mailbox =
             Mailbox { router: Arc::clone(&self.router), shard, sinks: Sinks::new(&dir, reserve, no_room)? };
         // Group 0 of the transport is the root group.
-        let group = match self.transport.open_group(u64::from(shard) + 1, id, Arc::new(mailbox)) {
+        let group = match self.transport.open_group(u64::from(shard) + 1, id.to_node(), Arc::new(mailbox)) {
             Ok(group) => group,
             Err(GroupError::Stopped) => return Ok(None),
             Err(error) => return Err(Failure::Start(error.to_string())),

@@ -7,9 +7,9 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender};
 use std::time::Instant;
 
 use raft::eraftpb::Message;
+use raftring::SnapshotStatus;
 use raftring::metrics::MemberMetrics;
 use raftring::raft_rs::{SaveThread, from_raft_rs};
-use raftring::{MemberId, SnapshotStatus};
 
 use super::appliers::Appliers;
 use crate::disk::{Dir as _, reserve};
@@ -24,6 +24,7 @@ use crate::snapshot::snapshot_file;
 use crate::system::backup_files::BackupFiles;
 use crate::system::directory::Directory;
 use crate::system::snapshots;
+use crate::wire::ids::{MemberId, ReplicaId};
 use crate::{Failure, Sharded};
 
 pub(super) fn start_journal<S: Sharded>(
@@ -52,7 +53,7 @@ pub(super) fn start_journal<S: Sharded>(
 
 pub(super) struct LogThread<S: Sharded> {
     /// The id of this member.
-    pub(super) member: u64,
+    pub(super) member: MemberId,
     pub(super) dir: Directory,
     pub(super) router: Arc<Router<S>>,
     pub(super) appliers: Arc<Appliers<S>>,
@@ -107,12 +108,12 @@ impl<S: Sharded> LogThread<S> {
 }
 
 impl<S: Sharded> LogPorts<Directory> for LogThread<S> {
-    fn member(&self) -> u64 {
+    fn member(&self) -> MemberId {
         self.member
     }
 
     fn send_snapshot(&mut self, shard: u16, dir: &Directory, message: Message) {
-        let to = MemberId(message.to);
+        let to = ReplicaId(message.to);
         if let Err(error) = self.begin_transfer(shard, dir, message) {
             slog::info!(self.router.config().logger, "shard {}: a snapshot cannot be sent: {}", shard, error);
             self.router.push(shard, ShardEvent::SnapshotSent(to, SnapshotStatus::Failure));

@@ -29,6 +29,7 @@ use crate::system::host::spawn;
 use crate::system::periodic::Periodic;
 use crate::system::room;
 use crate::system::running::Running;
+use crate::wire::ids::MemberId;
 use crate::{Failure, Sharded};
 
 pub(super) struct MainThread<S: Sharded> {
@@ -88,7 +89,7 @@ impl<S: Sharded> MainThread<S> {
         let (tasks, queue) = channel();
         let router = Arc::clone(&self.runtime.router);
         let thread = LogThread {
-            member: transport.id().0,
+            member: MemberId(transport.id().0),
             dir: self.dir.clone(),
             router: Arc::clone(&router),
             appliers: Arc::clone(&self.appliers),
@@ -159,28 +160,28 @@ impl<S: Sharded> SupervisorPorts for Ports<'_, S> {
         self.runtime.now()
     }
 
-    fn connectivity(&self, member: u64) -> Connectivity {
-        if self.transport.is_refusing(member) {
+    fn connectivity(&self, member: MemberId) -> Connectivity {
+        if self.transport.is_refusing(member.to_peer()) {
             Connectivity::Refused
-        } else if self.transport.active_since(member).is_some() {
+        } else if self.transport.active_since(member.to_peer()).is_some() {
             Connectivity::Up
         } else {
             Connectivity::Down
         }
     }
 
-    fn link_counters(&self, member: u64) -> LinkCounters {
-        let probes = self.transport.probe(member, RoundTripper::Snapshot).unwrap_or_default();
+    fn link_counters(&self, member: MemberId) -> LinkCounters {
+        let probes = self.transport.probe(member.to_peer(), RoundTripper::Snapshot).unwrap_or_default();
         LinkCounters {
-            timeouts: self.transport.read_timeouts(member, StreamKind::Msgapp),
+            timeouts: self.transport.read_timeouts(member.to_peer(), StreamKind::Msgapp),
             lost_probes: probes.lost,
             is_last_probe_lost: probes.healthy == Some(false),
         }
     }
 
-    fn send_report(&mut self, member: u64, report: Bytes) {
+    fn send_report(&mut self, member: MemberId, report: Bytes) {
         let timeout = self.runtime.router.config().election_timeout;
-        drop(self.transport.request(member, StreamKind::Message, report, timeout));
+        drop(self.transport.request(member.to_peer(), StreamKind::Message, report, timeout));
     }
 
     fn submit(&mut self, task: LogTask) {

@@ -17,6 +17,7 @@ use crate::shards::storage::journal::ShardRecord;
 use crate::shards::worker::dispatch::{WorkerPorts, dispatch};
 use crate::shards::worker::traffic::{ShardEvent, WorkerInput};
 use crate::shards::worker::turns::Worker;
+use crate::wire::ids::{MemberId, ReplicaId};
 use crate::{Failure, Sharded};
 
 /// After this many turns in a row that each take longer than a tick, the thread warns that it is overloaded.
@@ -48,7 +49,7 @@ impl<S: Sharded> RaftThread<S> {
         while !worker.has_stopped() && !runtime.is_aborted() {
             let inputs = runtime.wait(self.worker, worker.next_tick());
             let now = runtime.now();
-            worker.turn(inputs, now, |member| self.transport.active_since(member).is_some())?;
+            worker.turn(inputs, now, |member| self.transport.active_since(member.to_peer()).is_some())?;
             dispatch(worker.outputs(), router, self)?;
 
             let took = runtime.elapsed() - now.elapsed;
@@ -69,8 +70,8 @@ impl<S: Sharded> RaftThread<S> {
 }
 
 impl<S: Sharded> WorkerPorts<S> for RaftThread<S> {
-    fn member(&self) -> u64 {
-        self.transport.id().0
+    fn member(&self) -> MemberId {
+        MemberId(self.transport.id().0)
     }
 
     /// `begin` would wait if too many entries or bytes were queued. It is told 0 of each, because the shards' budget limits them.
@@ -82,15 +83,15 @@ impl<S: Sharded> WorkerPorts<S> for RaftThread<S> {
         Ok(())
     }
 
-    fn set_route(&mut self, shard: u16, replica: u64, member: Option<u64>) {
+    fn set_route(&mut self, shard: u16, replica: ReplicaId, member: Option<MemberId>) {
         let cached = &mut self.groups[usize::from(shard)];
         if cached.is_none() {
             *cached = self.appliers.group(shard);
         }
         let Some(group) = cached else { return };
         match member {
-            Some(member) => group.add_replica(replica, member),
-            None => group.remove_replica(replica),
+            Some(member) => group.add_replica(replica.to_node(), member.to_peer()),
+            None => group.remove_replica(replica.to_node()),
         }
     }
 
@@ -104,12 +105,12 @@ impl<S: Sharded> WorkerPorts<S> for RaftThread<S> {
     fn request(
         &mut self,
         shard: u16,
-        member: u64,
+        member: MemberId,
         body: Bytes,
         timeout: Duration,
         event: impl FnOnce(Result<Bytes, RequestError>) -> ShardEvent<S> + Send + 'static,
     ) -> Result<(), RequestError> {
-        let response = self.transport.request(member, StreamKind::Msgapp, body, timeout)?;
+        let response = self.transport.request(member.to_peer(), StreamKind::Msgapp, body, timeout)?;
         let input = move |response| WorkerInput::Shard(shard, event(response));
         self.runtime.inbox(self.worker).push_response(response, input);
         Ok(())

@@ -27,6 +27,7 @@ use crate::system::memory::Budget;
 use crate::system::running::{OperatorRoutes, Running};
 use crate::system::shared::{End, OwnedThread, log_failure};
 use crate::system::start_control::StartControl;
+use crate::wire::ids::MemberId;
 use crate::{Config, Failure, Pending, Sharded, StartProgress};
 
 /// There is one raft thread for this many CPUs. The other CPUs are needed for the state machines, the sockets and the callers.
@@ -91,7 +92,7 @@ impl<S: Sharded> RunningShards<S> {
         let end = Arc::clone(&running.end);
         let address = running.calls.sender().address();
         let submitter = Arc::clone(running.calls.submitter());
-        let own = root.identity().id;
+        let own = MemberId(root.identity().id);
         let thread = spawn("raft-table", move || {
             ANSWERS_FOR.set(address);
             let main_thread = MainThread { dir: dir.clone(), runtime, root, submitter, appliers, signals };
@@ -112,7 +113,7 @@ impl<S: Sharded> RunningShards<S> {
     }
 
     fn wait_for_replicas(&self, control: &StartControl) -> Result<(), Failure> {
-        let own = self.root.identity().id;
+        let own = MemberId(self.root.identity().id);
         let mut wait = StartWait::default();
         loop {
             control.check()?;
@@ -165,7 +166,7 @@ impl<S: Sharded> RunningShards<S> {
             .registry()
             .replica(shard)
             .running()
-            .map(|(id, view)| (id, Arc::clone(&view.progress)))
+            .map(|(id, view)| (id.0, Arc::clone(&view.progress)))
     }
 
     pub(crate) fn view(&self, shard: u16) -> View {

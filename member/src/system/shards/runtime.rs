@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use raftring::raft_rs::Inbox;
-use raftring::{MemberId, Message, Origin, Raft, Responder, SinkError, SnapshotSink, SnapshotStatus};
+use raftring::{Message, Origin, Raft, Responder, SinkError, SnapshotSink, SnapshotStatus};
 
 use crate::group::time::Now;
 use crate::group::view::View;
@@ -17,6 +17,7 @@ use crate::shards::worker::traffic::{ShardEvent, WorkerInput};
 use crate::system::host::wall_clock;
 use crate::system::shared::ShardHooks;
 use crate::system::snapshots::{CheckedSink, Sinks};
+use crate::wire::ids::{MemberId, ReplicaId};
 use crate::{Config, Refusal, Sharded};
 
 /// Limits the messages and batches that wait for one worker. The transport keeps further messages, and a batch is sent again.
@@ -134,12 +135,12 @@ impl Respond for Responder {
 }
 
 impl<S: Sharded> ShardHooks for Runtime<S> {
-    fn serve(&self, member: MemberId, request: &Bytes, responder: Responder) -> Option<Responder> {
-        self.router.serve(member.0, request, responder, self.elapsed())
+    fn serve(&self, member: raftring::MemberId, request: &Bytes, responder: Responder) -> Option<Responder> {
+        self.router.serve(MemberId(member.0), request, responder, self.elapsed())
     }
 
-    fn report_refused(&self, member: MemberId) {
-        self.router.note_refused(member.0);
+    fn report_refused(&self, member: raftring::MemberId) {
+        self.router.note_refused(MemberId(member.0));
     }
 
     fn amend(&self, view: &mut View) {
@@ -156,20 +157,20 @@ pub(super) struct Mailbox<S: Sharded> {
 
 impl<S: Sharded> Raft for Mailbox<S> {
     fn process(&self, origin: Origin, messages: &mut Vec<Message>) {
-        self.router.receive(self.shard, origin.peer.0, messages);
+        self.router.receive(self.shard, MemberId(origin.peer.0), messages);
     }
 
     /// The transport removes only members, and never replicas.
-    fn is_id_removed(&self, _: MemberId) -> bool {
+    fn is_id_removed(&self, _: raftring::MemberId) -> bool {
         false
     }
 
-    fn report_unreachable(&self, id: MemberId) {
-        self.router.push(self.shard, ShardEvent::Unreachable(id));
+    fn report_unreachable(&self, id: raftring::MemberId) {
+        self.router.push(self.shard, ShardEvent::Unreachable(ReplicaId(id.0)));
     }
 
-    fn report_snapshot(&self, id: MemberId, status: SnapshotStatus) {
-        self.router.push(self.shard, ShardEvent::SnapshotSent(id, status));
+    fn report_snapshot(&self, id: raftring::MemberId, status: SnapshotStatus) {
+        self.router.push(self.shard, ShardEvent::SnapshotSent(ReplicaId(id.0), status));
     }
 
     fn snapshot_sink(&self, snapshot: &Message) -> Result<Box<dyn SnapshotSink>, SinkError> {

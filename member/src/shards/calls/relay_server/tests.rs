@@ -62,7 +62,7 @@ fn serve(server: &mut RelayServer, head: RelayHead, count: usize) -> Served {
     let (respond, response) = channel();
     let mut inputs = Vec::new();
     server.serve(
-        &mut Incoming::new(1, request, move |body| _ = respond.send(body)),
+        &mut Incoming::new(MemberId(1), request, move |body| _ = respond.send(body)),
         &Arc::default(),
         |input| inputs.push(input),
     );

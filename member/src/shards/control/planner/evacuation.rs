@@ -8,6 +8,7 @@ use super::hosts::tie_breaker;
 use super::spread::{Planner, Room};
 use crate::rules::Rule;
 use crate::shards::table::{Placed, Row};
+use crate::wire::ids::MemberId;
 
 /// The most replicas that leave a filling disk at a time. The space of each one shows only when it is deleted.
 const LEAVING_MAX: usize = 2;
@@ -26,7 +27,7 @@ impl Planner<'_> {
     }
 
     /// Begins up to `count` moves. The shards that accept no writes come first, and then the largest.
-    fn move_away(&mut self, member: u64, count: usize, rows: &mut [Row]) {
+    fn move_away(&mut self, member: MemberId, count: usize, rows: &mut [Row]) {
         let mut replicas = Vec::new();
         for (row, shard) in rows.iter().zip(0..) {
             if let Some(leader) = self.situation.reports.leader_report(shard)

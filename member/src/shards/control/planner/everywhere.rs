@@ -2,6 +2,7 @@
 
 use super::leaders;
 use crate::shards::table::{Placed, Row, Table};
+use crate::wire::ids::{MemberId, ReplicaId};
 
 pub(super) fn place(table: &mut Table, shards: u16) {
     let members = &table.members.clone();
@@ -25,7 +26,7 @@ pub(super) fn place(table: &mut Table, shards: u16) {
 
 /// Rotates the preferred leader from shard to shard. The second choices rotate too, so that all survivors share the shards of a
 /// member that fails: replicas campaign in the order of their ids.
-fn first_row(shard: usize, members: &[u64]) -> Row {
+fn first_row(shard: usize, members: &[MemberId]) -> Row {
     let mut homes = members.to_vec();
     homes.rotate_left(shard % members.len());
     homes[1..].rotate_left((shard / members.len()).checked_rem(members.len() - 1).unwrap_or(0));
@@ -33,7 +34,13 @@ fn first_row(shard: usize, members: &[u64]) -> Row {
 }
 
 /// The row of a new shard whose initial voters are at these members, in the order of preference.
-pub(super) fn initial_row(homes: Vec<u64>) -> Row {
-    let replicas: Vec<_> = homes.into_iter().zip(1..).map(|(home, id)| Placed { id, home }).collect();
-    Row { next_id: replicas.len() as u64 + 1, initial: replicas.clone(), replicas, ..Row::default() }
+pub(super) fn initial_row(homes: Vec<MemberId>) -> Row {
+    let replicas: Vec<_> =
+        homes.into_iter().zip(1..).map(|(home, id)| Placed { id: ReplicaId(id), home }).collect();
+    Row {
+        next_id: ReplicaId(replicas.len() as u64 + 1),
+        initial: replicas.clone(),
+        replicas,
+        ..Row::default()
+    }
 }

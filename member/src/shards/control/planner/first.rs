@@ -13,7 +13,7 @@ pub(super) fn place(table: &mut Table, situation: &Situation<'_>) -> Result<(), 
     let Situation { reports, root, silent, shards, replicas, .. } = *situation;
     // The zones of the members, and their parts of a backup, must be known first.
     if let Some(id) = table.members.iter().find(|id| !reports.hears(**id) && !silent.contains(id)) {
-        return Err(format!("{} has not reported yet", root.url_of(*id)));
+        return Err(format!("{} has not reported yet", root.member_url(*id)));
     }
     let restored = reports.iter().map(|(_, report)| report.restored_from);
     match restored.chain([table.restored_from]).find(|cluster| *cluster != 0) {
@@ -43,7 +43,7 @@ fn restored_row(
     match homes.next() {
         Some((home, report)) if report.restored_from == cluster => Ok(initial_row(vec![home])),
         Some((home, _)) => {
-            Err(format!("{} has restored a backup of another cluster: {RESTORE_CURE}", root.url_of(home)))
+            Err(format!("{} has restored a backup of another cluster: {RESTORE_CURE}", root.member_url(home)))
         }
         None => Err(format!("no member that runs has restored shard {shard}: {RESTORE_CURE}")),
     }

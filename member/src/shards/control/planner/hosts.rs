@@ -6,9 +6,10 @@
 use std::cmp::Reverse;
 
 use crate::shards::table::{Placed, Row, Table};
+use crate::wire::ids::{MemberId, ReplicaId};
 
 pub(super) struct Host {
-    pub(super) id: u64,
+    pub(super) id: MemberId,
     /// The index of the first host in the same zone. A host without a zone counts as a zone by itself.
     pub(super) zone: usize,
     /// How many replicas the host has once the replica moves that have begun are done.
@@ -35,7 +36,7 @@ impl Host {
 
 impl Hosts {
     /// The quota of a host for which `is_tight` returns true is at most its load, so the other hosts share the rest.
-    pub(super) fn new(table: &Table, shards: u16, replicas: u8, is_tight: impl Fn(u64) -> bool) -> Self {
+    pub(super) fn new(table: &Table, shards: u16, replicas: u8, is_tight: impl Fn(MemberId) -> bool) -> Self {
         let ids = Vec::from_iter(table.members.iter().copied().filter(|id| !table.absent.contains(id)));
         assert!(ids.is_sorted(), "the hosts are searched by id, but are not in order");
         let mut all = Vec::new();
@@ -58,7 +59,7 @@ impl Hosts {
     }
 
     /// Deals the replicas out in rounds. The hosts with the highest load come first, so that a remainder causes no replica move.
-    fn assign_quotas(&mut self, shards: usize, is_tight: impl Fn(u64) -> bool) {
+    fn assign_quotas(&mut self, shards: usize, is_tight: impl Fn(MemberId) -> bool) {
         // A host without replicas keeps its quota, so that its lack of room shows as an obstacle.
         let quota_max = |host: &Host| if host.load > 0 && is_tight(host.id) { host.load } else { shards };
         let quotas_max = Vec::from_iter(self.all.iter().map(quota_max));
@@ -80,7 +81,7 @@ impl Hosts {
     }
 
     /// The index of a member, unless the member is gone, leaving or absent.
-    pub(super) fn find(&self, member: u64) -> Option<usize> {
+    pub(super) fn find(&self, member: MemberId) -> Option<usize> {
         self.all.binary_search_by_key(&member, |host| host.id).ok()
     }
 
@@ -90,7 +91,7 @@ impl Hosts {
     }
 
     /// True if the host at this index may get a replica of the shard, in place of the replica with the id `replaces`.
-    pub(super) fn fits(&self, at: usize, row: &Row, replaces: Option<u64>) -> bool {
+    pub(super) fn fits(&self, at: usize, row: &Row, replaces: Option<ReplicaId>) -> bool {
         let others = row.replicas.iter().filter(|replica| Some(replica.id) != replaces);
         !row.is_at(self.all[at].id) && self.in_zone(self.all[at].zone, others) < self.zone_max
     }
@@ -104,8 +105,8 @@ fn zone_max(zone_sizes: &[usize], replicas: usize) -> usize {
 }
 
 /// A hash that breaks ties differently for each shard, so that all members share the work when one fails.
-pub(super) fn tie_breaker(shard: u16, member: u64) -> u32 {
+pub(super) fn tie_breaker(shard: u16, member: MemberId) -> u32 {
     let mixed =
-        (member ^ u64::from(shard).wrapping_mul(0x9e37_79b9_7f4a_7c15)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        (member.0 ^ u64::from(shard).wrapping_mul(0x9e37_79b9_7f4a_7c15)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     ((mixed ^ mixed >> 29).wrapping_mul(0x94d0_49bb_1331_11eb) >> 32) as u32
 }

@@ -9,18 +9,19 @@ use std::mem;
 
 use crate::shards::health::member_reports::MemberReports;
 use crate::shards::table::{Row, Table};
+use crate::wire::ids::MemberId;
 
 /// For each member, the shards whose preferred leader it is.
-type Preferences = BTreeMap<u64, Vec<usize>>;
+type Preferences = BTreeMap<MemberId, Vec<usize>>;
 
 /// A shard and its new preferred leader.
 struct Reassignment {
     shard: usize,
-    to: u64,
+    to: MemberId,
 }
 
 /// The priorities that the table should have. A silent member keeps its last priority, so that its restart reorders no row.
-pub(super) fn priorities(table: &Table, reports: &MemberReports) -> BTreeMap<u64, u32> {
+pub(super) fn priorities(table: &Table, reports: &MemberReports) -> BTreeMap<MemberId, u32> {
     let priority = |member| match reports.of(member) {
         Some(report) => report.leader_priority,
         None => table.leader_priority(member).into(),
@@ -30,7 +31,7 @@ pub(super) fn priorities(table: &Table, reports: &MemberReports) -> BTreeMap<u64
 }
 
 /// Sorts each row by priority, and evens out the preferred leaders among these members. No row may have a joining replica.
-pub(super) fn choose(table: &mut Table, members: &[u64]) {
+pub(super) fn choose(table: &mut Table, members: &[MemberId]) {
     let mut rows = mem::take(&mut table.shards);
     for row in &mut rows {
         row.replicas.sort_by_key(|replica| Reverse(table.leader_priority(replica.home)));
@@ -43,7 +44,7 @@ pub(super) fn choose(table: &mut Table, members: &[u64]) {
 }
 
 /// Reorders replicas until none of these members could pass a preference on to one of them that has at least two fewer.
-fn even_out(rows: &mut [Row], members: &[u64]) {
+fn even_out(rows: &mut [Row], members: &[MemberId]) {
     let mut preferences: Preferences = members.iter().map(|member| (*member, Vec::new())).collect();
     for (shard, row) in rows.iter().enumerate() {
         if let Some(shards) = preferences.get_mut(&row.replicas[0].home) {
@@ -74,7 +75,7 @@ fn next_chain(rows: &[Row], preferences: &Preferences) -> Option<Vec<Reassignmen
 ///
 /// A preference can only go to a member that has a replica of the shard. So members in between may each get one
 /// shard and give another.
-fn chain_from(from: u64, rows: &[Row], preferences: &Preferences) -> Option<Vec<Reassignment>> {
+fn chain_from(from: MemberId, rows: &[Row], preferences: &Preferences) -> Option<Vec<Reassignment>> {
     // Each member that was reached, with the shard that it would get.
     let mut reached = BTreeMap::new();
     let mut queue = VecDeque::from([from]);

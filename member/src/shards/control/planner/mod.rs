@@ -25,6 +25,7 @@ use crate::group::obstacle::MoveObstacle;
 use crate::shards::health::member_reports::MemberReports;
 use crate::shards::health::move_progress::StalledMoves;
 use crate::shards::table::{Row, Table};
+use crate::wire::ids::MemberId;
 use crate::wire::membership::Membership;
 
 /// All that a plan depends on, beside the current table.
@@ -35,13 +36,13 @@ pub(super) struct Situation<'a> {
     pub(super) root: &'a Membership,
     pub(super) reports: &'a MemberReports,
     /// The members that have been silent for too long to be the target of a replica move.
-    pub(super) silent: &'a [u64],
+    pub(super) silent: &'a [MemberId],
     /// The members that have been silent or failing for too long to keep their replicas.
-    pub(super) overdue: &'a [u64],
+    pub(super) overdue: &'a [MemberId],
     /// [`impaired`](crate::shards::health::impaired_members::impaired).
-    pub(super) impaired: &'a BTreeSet<u64>,
+    pub(super) impaired: &'a BTreeSet<MemberId>,
     /// [`failing`](crate::shards::health::impaired_members::failing).
-    pub(super) failing: &'a BTreeSet<u64>,
+    pub(super) failing: &'a BTreeSet<MemberId>,
     pub(super) stalled: &'a StalledMoves,
     /// The time by the cluster's clock, in microseconds since 1970.
     pub(super) time: u64,
@@ -59,13 +60,13 @@ pub(crate) struct Plan {
 }
 
 /// The members that should have replicas: the voters of the root group that are not leaving.
-fn wanted_members(table: &Table, root: &Membership) -> Vec<u64> {
-    root.voters().filter(|id| !table.leaving.contains(id)).collect()
+fn wanted_members(table: &Table, root: &Membership) -> Vec<MemberId> {
+    root.voting_members().filter(|id| !table.leaving.contains(id)).collect()
 }
 
 /// The leaving members that the root group has not removed yet.
-fn leaving_members(table: &Table, root: &Membership) -> Vec<u64> {
-    root.members.keys().copied().filter(|id| table.leaving.contains(id)).collect()
+fn leaving_members(table: &Table, root: &Membership) -> Vec<MemberId> {
+    root.member_ids().filter(|id| table.leaving.contains(id)).collect()
 }
 
 /// True if the table lists the root group's voters, and no other member.
@@ -115,7 +116,7 @@ fn update_urls(Table { urls, members, shards, .. }: &mut Table, root: &Membershi
         |home| shards.iter().flat_map(|row| row.listed().chain(&row.initial)).any(|it| it.home == home);
     urls.retain(|home, _| members.contains(home) || is_named(*home));
     for &member in &*members {
-        urls.entry(member).or_insert_with(|| root.url_of(member).to_owned());
+        urls.entry(member).or_insert_with(|| root.member_url(member).to_owned());
     }
 }
 
@@ -145,10 +146,10 @@ fn drop_removed(table: &mut Table, reports: &MemberReports) {
     for (row, shard) in table.shards.iter_mut().zip(0..) {
         let Some(leader) = reports.leader_report(shard).filter(|leader| leader.is_settled) else { continue };
         // Retired replicas that have not heard of a recovery may have elected a leader, whose report does not count.
-        if row.is_recovering && !leader.voters.iter().all(|id| row.has(*id)) {
+        if row.is_recovering && !leader.voter_ids().all(|id| row.has(id)) {
             continue;
         }
-        row.drop_retired(&leader.removed);
+        row.drop_retired(|id| leader.has_removed(id));
         if row.retired.is_empty() {
             row.is_recovering = false;
         }

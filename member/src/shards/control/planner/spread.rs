@@ -15,6 +15,7 @@ use crate::group::obstacle::MoveObstacle;
 use crate::rules::Rule;
 use crate::shards::control::sources::Sources;
 use crate::shards::table::{Joining, Placed, Row, Table};
+use crate::wire::ids::MemberId;
 use crate::wire::report::LeaderReport;
 
 /// The most new replicas that one member receives at a time.
@@ -66,9 +67,9 @@ struct IncomingMoves {
 pub(super) struct Planner<'a> {
     pub(super) situation: &'a Situation<'a>,
     pub(super) hosts: Hosts,
-    incoming: BTreeMap<u64, IncomingMoves>,
+    incoming: BTreeMap<MemberId, IncomingMoves>,
     /// For each member, the number of replica moves in the shards that it leads.
-    outgoing: BTreeMap<u64, usize>,
+    outgoing: BTreeMap<MemberId, usize>,
     /// What has kept a move from beginning.
     obstacle: Option<MoveObstacle>,
 }
@@ -98,7 +99,7 @@ pub(super) fn place(table: &mut Table, situation: &Situation<'_>) -> Plan {
 
     let awaits_survivor = |(row, shard): (&Row, u16)| row.is_recovering && !reports.has_leader(shard);
     // The replicas of a silent member wait for their repair, although no move is due yet.
-    let is_missed = |id: &u64| !reports.hears(*id) && table.count_at(*id) > 0;
+    let is_missed = |id: &MemberId| !reports.hears(*id) && table.count_at(*id) > 0;
     let obstacle = if table.shards.iter().zip(0..).any(awaits_survivor) {
         Some(MoveObstacle::Recovering)
     } else {
@@ -118,7 +119,7 @@ fn stall_obstacle(table: &Table, Situation { reports, stalled, .. }: &Situation<
 
 /// Takes the zones of the heard members from their reports. A silent member keeps its last zone.
 fn update_zones(table: &mut Table, Situation { reports, root, .. }: &Situation<'_>) {
-    table.zones.retain(|id, _| root.members.contains_key(id) && !reports.hears(*id));
+    table.zones.retain(|id, _| root.has_member(*id) && !reports.hears(*id));
     for (id, report) in reports.iter() {
         if let Some(zone) = &report.zone {
             table.zones.insert(id, zone.clone());
@@ -131,10 +132,10 @@ fn review_members(
     table: &mut Table,
     Situation { reports, overdue, failing, time, .. }: &Situation<'_>,
 ) -> Option<MoveObstacle> {
-    let works = |id: &u64| reports.hears(*id) && !failing.contains(id);
+    let works = |id: &MemberId| reports.hears(*id) && !failing.contains(id);
     table.absent.retain(|id| table.members.contains(id) && !works(id));
     // An absent member no longer counts once all its replicas are replaced.
-    let counts = |id: &&u64| !works(id) && (!table.absent.contains(id) || table.count_at(**id) > 0);
+    let counts = |id: &&MemberId| !works(id) && (!table.absent.contains(id) || table.count_at(**id) > 0);
     let useless = Vec::from_iter(table.members.iter().filter(counts).copied());
     let unheard = Vec::from_iter(useless.iter().copied().filter(|id| !reports.hears(*id)));
     if *time < table.suspended_until {
@@ -164,7 +165,7 @@ fn advance_move(table: &mut Table, shard: u16, Situation { reports, silent, stal
         || stalled.abandoned.contains(&shard)
         || reports.failure_of(shard, row.replicas[last]).is_some()
         || reports.of(home).is_some_and(|report| report.is_troubled);
-    if leader.is_settled && leader.voters.contains(&id) && leader.ready.contains(&id) {
+    if leader.is_settled && leader.has_voter(id) && leader.is_ready(id) {
         // The new replica takes the old one's rank for the leadership.
         if let Some(rank) = row.replicas.iter().position(|replica| Some(replica.id) == replaces) {
             row.replicas.swap(rank, last);
@@ -179,7 +180,7 @@ fn advance_move(table: &mut Table, shard: u16, Situation { reports, silent, stal
 /// Retires the replicas of the members that are gone, without waiting for their successors.
 fn retire_lost(table: &mut Table, shard: u16, Situation { root, reports, .. }: &Situation<'_>) {
     let row = &mut table.shards[usize::from(shard)];
-    let is_lost = |replica: &Placed| !root.members.contains_key(&replica.home);
+    let is_lost = |replica: &Placed| !root.has_member(replica.home);
     let has_majority = reports.leader_report(shard).is_some_and(LeaderReport::has_majority);
     if has_majority && !row.replicas.iter().all(is_lost) && Rule::LostVoterLeavesFirst.holds() {
         row.retire(is_lost);
@@ -192,7 +193,7 @@ fn needed_bytes(shard: u16, situation: &Situation<'_>) -> u64 {
 }
 
 /// True if no shard that a member lacks fits into its spare room.
-fn has_no_spare_room(table: &Table, member: u64, situation: &Situation<'_>) -> bool {
+fn has_no_spare_room(table: &Table, member: MemberId, situation: &Situation<'_>) -> bool {
     let Some(spare_room) = situation.reports.of(member).and_then(|report| report.spare_room) else {
         return false;
     };
@@ -240,7 +241,7 @@ impl<'a> Planner<'a> {
     }
 
     /// The most urgent repair of a shard, if it needs any.
-    fn needed_repair(&self, shard: u16, row: &Row, absent: &[u64]) -> Option<Repair> {
+    fn needed_repair(&self, shard: u16, row: &Row, absent: &[MemberId]) -> Option<Repair> {
         // A replica at a member that is leaving or removed must go.
         let mut homeless = row.staying().filter(|replica| self.hosts.find(replica.home).is_none());
         if let Some(&replica) = homeless.clone().find(|replica| !absent.contains(&replica.home)) {
@@ -296,8 +297,8 @@ impl<'a> Planner<'a> {
     /// gives it another majority must not wait for that removal.
     pub(super) fn may_begin_move(&self, row: &Row, shard: u16) -> bool {
         let Some(leader) = self.situation.reports.leader_report(shard) else { return false };
-        let ready = row.replicas.iter().filter(|replica| leader.ready.contains(&replica.id)).count();
-        let is_removal_blocked = row.retired.iter().any(|replica| leader.ready.contains(&replica.id))
+        let ready = row.replicas.iter().filter(|replica| leader.is_ready(replica.id)).count();
+        let is_removal_blocked = row.retired.iter().any(|replica| leader.is_ready(replica.id))
             && 2 * ready <= row.replicas.len()
             && Rule::BlockedRemovalAllowsRepair.holds();
         row.joining.is_none() && !row.is_recovering && (row.retired.is_empty() || is_removal_blocked)
@@ -477,7 +478,7 @@ impl<'a> Planner<'a> {
     pub(super) fn begin_move(&mut self, row: &mut Row, shard: u16, replaces: Option<Placed>, to: usize) {
         let home = self.hosts.all[to].id;
         assert!(row.joining.is_none(), "shard {shard} begins a replica move during another one");
-        assert!(!row.is_at(home), "shard {shard} gets a second replica at member {home:x}");
+        assert!(!row.is_at(home), "shard {shard} gets a second replica at member {:x}", home.0);
         let id = row.add(home);
         row.joining = Some(Joining { id, replaces: replaces.map(|replica| replica.id) });
         self.hosts.all[to].load += 1;
@@ -488,7 +489,7 @@ impl<'a> Planner<'a> {
     }
 
     /// Counts a replica move towards the limits of its target member and of the shard's leader.
-    fn count_move(&mut self, shard: u16, to: u64) {
+    fn count_move(&mut self, shard: u16, to: MemberId) {
         let needed_bytes = needed_bytes(shard, self.situation);
         let incoming = self.incoming.entry(to).or_default();
         incoming.count += 1;

@@ -10,6 +10,7 @@ use super::*;
 use crate::Config;
 use crate::shards::health::member_reports::LastReports;
 use crate::shards::table::Placed;
+use crate::wire::ids::ReplicaId;
 use crate::wire::report::{LeaderReport, MemberReport};
 
 const SHARD_BYTES: u64 = 1 << 20;
@@ -53,27 +54,28 @@ impl Cluster {
     fn step(&mut self) -> bool {
         let mut reports = self.running.clone();
         for (row, shard) in self.table.shards.iter().zip(0..) {
-            let ready = Vec::from_iter(row.replicas.iter().filter(|it| self.running.contains_key(&it.home)));
-            let ids = |replicas: &[Placed]| Vec::from_iter(replicas.iter().map(|it| it.id));
+            let ready =
+                Vec::from_iter(row.replicas.iter().filter(|it| self.running.contains_key(&it.home.0)));
+            let ids = |replicas: &[Placed]| Vec::from_iter(replicas.iter().map(|it| it.id.0));
             if 2 * ready.len() > row.replicas.len() {
                 let leader = LeaderReport {
                     shard,
                     voters: ids(&row.replicas),
-                    ready: ready.iter().map(|it| it.id).collect(),
+                    ready: ready.iter().map(|it| it.id.0).collect(),
                     removed: ids(&row.retired),
                     is_settled: true,
                     bytes: SHARD_BYTES,
                     ..LeaderReport::default()
                 };
-                reports.entry(ready[0].home).or_default().led.push(leader);
+                reports.entry(ready[0].home.0).or_default().led.push(leader);
             }
         }
         let reports: LastReports =
-            reports.into_iter().map(|(id, it)| (id, (Duration::ZERO, Arc::new(it)))).collect();
+            reports.into_iter().map(|(id, it)| (MemberId(id), (Duration::ZERO, Arc::new(it)))).collect();
         let reports = &MemberReports::new(&self.config, &reports, Duration::ZERO);
         let Config { shards, replicas, .. } = self.config;
         let root = &self.root;
-        let overdue = &self.overdue;
+        let overdue = &Vec::from_iter(self.overdue.iter().copied().map(MemberId));
         let situation = Situation {
             impaired: &BTreeSet::new(),
             failing: &BTreeSet::new(),
@@ -103,7 +105,7 @@ impl Cluster {
     /// Returns how many replicas it has created, beside those of the first table.
     fn settle(&mut self) -> usize {
         let created = |table: &Table| {
-            table.shards.iter().map(|row| row.next_id as usize - row.initial.len() - 1).sum::<usize>()
+            table.shards.iter().map(|row| row.next_id.0 as usize - row.initial.len() - 1).sum::<usize>()
         };
         let before = created(&self.table);
         assert!((0..10_000).any(|_| !self.step()), "it does not converge");
@@ -152,7 +154,7 @@ impl Cluster {
 fn counts<'a>(replicas: impl Iterator<Item = &'a Placed>) -> BTreeMap<u64, usize> {
     let mut counts = BTreeMap::new();
     for replica in replicas {
-        *counts.entry(replica.home).or_default() += 1;
+        *counts.entry(replica.home.0).or_default() += 1;
     }
     counts
 }
@@ -160,7 +162,7 @@ fn counts<'a>(replicas: impl Iterator<Item = &'a Placed>) -> BTreeMap<u64, usize
 /// Shards, replicas and members: the largest, and seeded ones.
 fn sizes() -> impl Iterator<Item = (u16, u8, u64)> {
     let seeded = (0..40).map(|seed| {
-        let draw = |what, end| tie_breaker(seed, what) % end;
+        let draw = |what, end| tie_breaker(seed, MemberId(what)) % end;
         (1 + draw(1, 100) as u16, [3, 3, 5, 7][draw(2, 4) as usize], 3 + u64::from(draw(3, 12)))
     });
     [(1, 3, 3), (64, 3, 3), (1_024, 3, 61)].into_iter().chain(seeded)
@@ -213,8 +215,8 @@ fn members_that_join_leave_and_die_move_little_more_than_their_share() {
         assert_moves(&mut cluster, &gained);
         cluster.assert_even(1);
 
-        let load = cluster.table.count_at(2);
-        cluster.table.leaving.push(2);
+        let load = cluster.table.count_at(MemberId(2));
+        cluster.table.leaving.push(MemberId(2));
         assert_moves(&mut cluster, &|_| load);
         cluster.root.remove(2);
         cluster.running.remove(&2);
@@ -222,7 +224,7 @@ fn members_that_join_leave_and_die_move_little_more_than_their_share() {
         cluster.assert_even(1);
 
         if cluster.running.len() > replicas.into() {
-            let load = cluster.table.count_at(1);
+            let load = cluster.table.count_at(MemberId(1));
             cluster.kill(1);
             assert_moves(&mut cluster, &|_| load);
             cluster.assert_even(1);
@@ -245,14 +247,16 @@ fn no_zone_has_a_majority_while_there_are_enough_zones() {
         cluster.assert_even(2);
         cluster.kill(1);
         while cluster.step() {}
-        assert!(cluster.most_in_a_zone() <= usize::from(replicas) / 2 && cluster.table.count_at(1) == 0);
+        assert!(
+            cluster.most_in_a_zone() <= usize::from(replicas) / 2 && cluster.table.count_at(MemberId(1)) == 0
+        );
     }
 }
 
 #[test]
 fn the_members_of_a_zone_are_even_after_any_joins_and_removals() {
     for seed in 0..150 {
-        let draw = |what, end: u64| u64::from(tie_breaker(seed, what)) % end;
+        let draw = |what, end: u64| u64::from(tie_breaker(seed, MemberId(what))) % end;
         let zones = 3 + draw(0, 3);
         let mut cluster = Cluster::new(4 + draw(1, 20) as u16, 3, 6, zones);
         for step in 1..8 {
@@ -269,7 +273,8 @@ fn the_members_of_a_zone_are_even_after_any_joins_and_removals() {
             let ids = || cluster.running.keys().copied();
             let is_even = |id| {
                 ids().all(|other| {
-                    id % zones != other % zones || table.count_at(id) <= table.count_at(other) + 1
+                    id % zones != other % zones
+                        || table.count_at(MemberId(id)) <= table.count_at(MemberId(other)) + 1
                 })
             };
             assert!(ids().all(is_even), "seed {seed}, step {step}: {:?}", cluster.loads());
@@ -282,7 +287,10 @@ fn a_third_zone_takes_a_replica_of_every_shard() {
     let mut cluster = Cluster::new(64, 3, 4, 2);
     assert_eq!(cluster.most_in_a_zone(), 2);
     cluster.add(5, 3);
-    assert_eq!((cluster.settle(), cluster.most_in_a_zone(), cluster.table.count_at(5)), (64, 1, 64));
+    assert_eq!(
+        (cluster.settle(), cluster.most_in_a_zone(), cluster.table.count_at(MemberId(5))),
+        (64, 1, 64)
+    );
 }
 
 #[test]
@@ -296,8 +304,9 @@ fn repairs_begin_before_any_other_move() {
         let replaced = |row: &Row| {
             row.replicas.iter().find(|it| Some(it.id) == row.joining.and_then(|it| it.replaces)).copied()
         };
-        has_balanced |= rows().filter_map(replaced).any(|replica| replica.home != 1);
-        let waits = |row: &Row| row.replicas.iter().any(|it| it.home == 1 && Some(*it) != replaced(row));
+        has_balanced |= rows().filter_map(replaced).any(|replica| replica.home != MemberId(1));
+        let waits =
+            |row: &Row| row.replicas.iter().any(|it| it.home == MemberId(1) && Some(*it) != replaced(row));
         assert!(!(has_balanced && rows().any(waits)));
     }
     cluster.assert_even(1);
@@ -316,8 +325,8 @@ fn nothing_moves_during_a_partition_or_a_suspension_except_for_a_removal() {
     cluster.table.suspended_until = 2;
     cluster.kill(1);
     assert!(cluster.settle() == 0 && cluster.table.absent.is_empty());
-    cluster.table.leaving.push(1);
-    assert_eq!((cluster.settle(), cluster.table.count_at(1)), (32, 0));
+    cluster.table.leaving.push(MemberId(1));
+    assert_eq!((cluster.settle(), cluster.table.count_at(MemberId(1))), (32, 0));
 }
 
 #[test]
@@ -326,19 +335,19 @@ fn a_dead_member_is_drained_although_the_only_other_place_is_dead_too() {
     cluster.table.suspended_until = 2;
     cluster.kill(1);
     cluster.kill(4);
-    cluster.table.leaving.push(1);
-    assert_eq!((cluster.settle(), cluster.table.count_at(1)), (0, 0));
+    cluster.table.leaving.push(MemberId(1));
+    assert_eq!((cluster.settle(), cluster.table.count_at(MemberId(1))), (0, 0));
 }
 
 #[test]
 fn a_shard_without_replicas_keeps_no_new_member_from_its_share() {
     let mut cluster = Cluster::new(64, 3, 4, 0);
     for replica in &mut cluster.table.shards[0].replicas {
-        replica.home += 100;
+        replica.home.0 += 100;
     }
     cluster.add(5, 0);
     cluster.settle();
-    assert!(cluster.table.count_at(5) >= 63 * 3 / 5 - 3, "{:?}", cluster.loads());
+    assert!(cluster.table.count_at(MemberId(5)) >= 63 * 3 / 5 - 3, "{:?}", cluster.loads());
     assert_eq!(cluster.last.obstacle, Some(MoveObstacle::NoLeader));
 }
 
@@ -352,8 +361,8 @@ fn a_member_without_room_or_in_trouble_gets_no_replica() {
         cluster.add(4, 0);
         cluster.running.insert(4, report);
         assert_eq!((cluster.settle(), cluster.last.obstacle), (0, Some(MoveObstacle::NoRoom)));
-        cluster.table.leaving.push(1);
-        assert_eq!((cluster.settle(), cluster.table.count_at(1)), (0, 8));
+        cluster.table.leaving.push(MemberId(1));
+        assert_eq!((cluster.settle(), cluster.table.count_at(MemberId(1))), (0, 8));
     }
 }
 
@@ -361,7 +370,7 @@ fn a_member_without_room_or_in_trouble_gets_no_replica() {
 fn a_shard_that_has_no_other_place_keeps_the_replica_of_a_silent_member() {
     let mut cluster = Cluster::new(8, 3, 3, 0);
     cluster.kill(1);
-    assert_eq!((cluster.settle(), cluster.table.count_at(1), cluster.last.moves_left), (0, 8, 0));
+    assert_eq!((cluster.settle(), cluster.table.count_at(MemberId(1)), cluster.last.moves_left), (0, 8, 0));
 }
 
 #[test]
@@ -382,13 +391,22 @@ fn with_every_shard_everywhere_a_new_member_takes_only_its_share_of_the_first_ch
 #[test]
 fn with_every_shard_everywhere_the_survivors_share_the_shards_of_a_member_and_no_id_is_used_again() {
     let mut cluster = Cluster::new(60, 0, 3, 0);
-    let orphans = cluster.table.shards.iter().filter(|row| row.replicas[0].home == 1);
-    assert_eq!(orphans.filter(|row| row.replicas[1] == Placed { id: 2, home: 2 }).count(), 10);
+    let orphans = cluster.table.shards.iter().filter(|row| row.replicas[0].home == MemberId(1));
+    assert_eq!(
+        orphans.filter(|row| row.replicas[1] == Placed { id: ReplicaId(2), home: MemberId(2) }).count(),
+        10
+    );
 
     cluster.root.remove(2);
     cluster.running.remove(&2);
     cluster.add(4, 0);
     cluster.settle();
     cluster.assert_even(0);
-    assert!(cluster.table.shards.iter().all(|row| row.replicas.contains(&Placed { id: 4, home: 4 })));
+    assert!(
+        cluster
+            .table
+            .shards
+            .iter()
+            .all(|row| row.replicas.contains(&Placed { id: ReplicaId(4), home: MemberId(4) }))
+    );
 }

@@ -42,7 +42,7 @@ impl Storage {
     }
 
     fn open(dir: SimDir, member: Option<u64>) -> Result<Self, Failure> {
-        let Files { journal, logs, .. } = files::open(&dir, LOG_BYTES, member)?;
+        let Files { journal, logs, .. } = files::open(&dir, LOG_BYTES, member.map(MemberId))?;
         let registry = ReplicaRegistry::new(&config(), 1 << 40);
         Ok(Self { dir, journal, logs, registry, last_indexes: BTreeMap::new(), announced: Vec::new() })
     }
@@ -52,7 +52,9 @@ impl Storage {
     }
 
     fn create(&mut self, shard: u16, replica: u64) {
-        self.logs.create(MEMBER, vec![(shard, base(shard, replica, 1, 1))]).expect("the disk works");
+        self.logs
+            .create(MemberId(MEMBER), vec![(shard, base(shard, replica, 1, 1))])
+            .expect("the disk works");
         self.last_indexes.insert(shard, 1);
     }
 
@@ -83,7 +85,7 @@ impl Storage {
         let index = self.last_indexes[&shard] + 1;
         self.last_indexes.insert(shard, index);
         let commit =
-            self.commit(shard, self.logs.logs[&shard].replica(), record(TERM, index..index + 1, index));
+            self.commit(shard, self.logs.logs[&shard].replica().0, record(TERM, index..index + 1, index));
         self.add_commit(commit);
     }
 
@@ -231,8 +233,8 @@ fn a_replica_is_set_aside_only_if_the_survivor_of_a_recovery_lacked_one_of_its_e
         storage.append(0);
         storage.append(0);
         let recovery = RecoveryRecord {
-            survivor: Placed { id: 2, home: 0x2d },
-            next_id: 3,
+            survivor: Placed { id: ReplicaId(2), home: MemberId(0x2d) },
+            next_id: ReplicaId(3),
             last_term: TERM,
             last_index: survivor_index,
             ..RecoveryRecord::default()

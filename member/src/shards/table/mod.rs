@@ -31,11 +31,11 @@
 //! The replica of a member that is gone is retired at once, before its successor joins. Otherwise it would raise the majority that
 //! the shard needs, and the loss of the successor would cost that majority.
 
+pub(super) mod stored;
+
 use std::collections::BTreeMap;
 use std::io::{self, BufRead, Write};
 use std::sync::Arc;
-
-use prost::Message as _;
 
 use crate::apply::checks::Verdict;
 use crate::cluster::open::FIRST;
@@ -44,6 +44,7 @@ use crate::rules::Rule;
 use crate::snapshot::base::MemberBase;
 use crate::snapshot::checkpoint::{Checkpoint, SnapshotHead, SnapshotMeta};
 use crate::wire::hello::Identity;
+use crate::wire::ids::{MemberId, ReplicaId};
 use crate::wire::membership::{Membership, replica_context};
 use crate::wire::version::PROTOCOL_OF_PACKS;
 use crate::{Entry, StateMachine};
@@ -56,104 +57,76 @@ const REBUILT_MAX: usize = 8;
 
 /// A write to the root group is also a table: it replaces the table of the previous version, and has an empty
 /// row for each unchanged row.
-#[derive(Clone, PartialEq, prost::Message)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Table {
     /// Each change adds 1. The table has no rows until all initial members vote in the root group.
-    #[prost(uint64, tag = "1")]
     pub(crate) version: u64,
     /// The members that should have replicas, in the order of their ids: the voters of the root group that are not leaving.
-    #[prost(fixed64, repeated, tag = "2")]
-    pub(crate) members: Vec<u64>,
+    pub(crate) members: Vec<MemberId>,
     /// The members that will be removed from the root group once the shards have removed their replicas.
-    #[prost(fixed64, repeated, tag = "3")]
-    pub(crate) leaving: Vec<u64>,
+    pub(crate) leaving: Vec<MemberId>,
     /// The URL that each member had when the table first listed it. It only names a replica in messages, and a
     /// URL change does not update it.
-    #[prost(btree_map = "fixed64, string", tag = "4")]
-    pub(crate) urls: BTreeMap<u64, String>,
-    #[prost(message, repeated, tag = "5")]
+    pub(crate) urls: BTreeMap<MemberId, String>,
     pub(crate) shards: Vec<Row>,
     /// The zone that each member has last reported, if it has one.
-    #[prost(btree_map = "fixed64, string", tag = "6")]
-    pub(crate) zones: BTreeMap<u64, String>,
+    pub(crate) zones: BTreeMap<MemberId, String>,
     /// The `members` that have been silent for too long, or whose disks have hung for as long. Their replicas are replaced.
-    #[prost(fixed64, repeated, tag = "7")]
-    pub(crate) absent: Vec<u64>,
+    pub(crate) absent: Vec<MemberId>,
     /// Until this time, only the removal of a member moves replicas. In microseconds since 1970, by the
     /// [cluster's clock](crate::shards::health::cluster_clock).
-    #[prost(uint64, tag = "8")]
     pub(crate) suspended_until: u64,
     /// The id of the cluster whose backup the initial members have restored in parts, or 0.
-    #[prost(fixed64, tag = "9")]
     pub(crate) restored_from: u64,
     /// The leader priority that each member has last reported, unless that is 0. A planner of release 0.4.0 drops the priorities.
-    #[prost(btree_map = "fixed64, uint32", tag = "10")]
-    pub(crate) leader_priorities: BTreeMap<u64, u32>,
+    pub(crate) leader_priorities: BTreeMap<MemberId, u32>,
 }
 
 /// The replicas of one shard. [`Row::broken_invariant`] lists what holds for every row.
-#[derive(Clone, PartialEq, prost::Message)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Row {
     /// The replicas that the shard should have, in the order of preference for the leadership.
-    #[prost(message, repeated, tag = "1")]
     pub(crate) replicas: Vec<Placed>,
     /// The id of the next new replica.
-    #[prost(uint64, tag = "2")]
-    pub(crate) next_id: u64,
+    pub(crate) next_id: ReplicaId,
     /// The voters with which the shard's log begins. They never change.
-    #[prost(message, repeated, tag = "3")]
     pub(crate) initial: Vec<Placed>,
     /// The replicas that the shard must remove. They keep running until it has removed them.
-    #[prost(message, repeated, tag = "4")]
     pub(crate) retired: Vec<Placed>,
-    #[prost(message, optional, tag = "5")]
     pub(crate) joining: Option<Joining>,
     /// True during a [recovery](crate::shards::control::recovery): `replicas` has only the survivor, which removes the retired
     /// ones without a majority.
-    #[prost(bool, tag = "6")]
     pub(crate) is_recovering: bool,
     /// The shard's recoveries, the oldest first. A member that returns much later still finds the one that has
     /// retired its replica.
-    #[prost(message, repeated, tag = "7")]
     pub(crate) recoveries: Vec<RecoveryRecord>,
     /// The ids of the last replicas that a [rebuild](crate::shards::control::rebuild) has retired. Their members keep their directories.
-    #[prost(uint64, repeated, tag = "8")]
-    pub(crate) rebuilt: Vec<u64>,
+    pub(crate) rebuilt: Vec<ReplicaId>,
     /// The listed replicas whose state [differs](crate::shards::control::sources). A planner of release 0.5.0 drops this field and the next one.
-    #[prost(message, repeated, tag = "9")]
     pub(crate) different: Vec<Difference>,
     /// The version of the table with the last verdict on the replicas, or 0.
-    #[prost(uint64, tag = "10")]
     pub(crate) judged_at: u64,
 }
 
-#[derive(Clone, Copy, PartialEq, prost::Message)]
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct Difference {
-    #[prost(uint64, tag = "1")]
-    pub(crate) replica: u64,
+    pub(crate) replica: ReplicaId,
     /// The difference is at this write index or before it. The index is 0 if an operator has chosen another replica.
-    #[prost(uint64, tag = "2")]
     pub(crate) index: u64,
 }
 
 /// The replica from which a recovery has continued, and how far that replica's log went.
-#[derive(Clone, Copy, PartialEq, prost::Message)]
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct RecoveryRecord {
     /// The version of the first table that has this record.
-    #[prost(uint64, tag = "1")]
     pub(crate) version: u64,
-    #[prost(message, required, tag = "2")]
     pub(crate) survivor: Placed,
     /// The recovery has retired all other replicas whose ids are below this one.
-    #[prost(uint64, tag = "3")]
-    pub(crate) next_id: u64,
+    pub(crate) next_id: ReplicaId,
     /// The term and the index of the survivor's last entry.
-    #[prost(uint64, tag = "4")]
     pub(crate) last_term: u64,
-    #[prost(uint64, tag = "5")]
     pub(crate) last_index: u64,
     /// The survivor's commit index.
-    #[prost(uint64, tag = "6")]
     pub(crate) committed: u64,
 }
 
@@ -168,33 +141,29 @@ impl RecoveryRecord {
 }
 
 /// The new replica of a spread shard, until it votes. It is the last one in [`Row::replicas`].
-#[derive(Clone, Copy, PartialEq, prost::Message)]
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct Joining {
-    #[prost(uint64, tag = "1")]
-    pub(crate) id: u64,
+    pub(crate) id: ReplicaId,
     /// The replica that is retired when the new one votes, or `None` if the shard has too few replicas.
-    #[prost(uint64, optional, tag = "2")]
-    pub(crate) replaces: Option<u64>,
+    pub(crate) replaces: Option<ReplicaId>,
 }
 
 /// A replica and its place.
-#[derive(Clone, Copy, PartialEq, prost::Message)]
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct Placed {
-    #[prost(uint64, tag = "1")]
-    pub(crate) id: u64,
+    pub(crate) id: ReplicaId,
     /// The member that has the replica.
-    #[prost(fixed64, tag = "2")]
-    pub(crate) home: u64,
+    pub(crate) home: MemberId,
 }
 
 impl Row {
     /// True if the shard should have this replica, which excludes a retired one.
-    pub(crate) fn has(&self, id: u64) -> bool {
+    pub(crate) fn has(&self, id: ReplicaId) -> bool {
         self.replicas.iter().any(|replica| replica.id == id)
     }
 
     /// True if the shard should have this replica, and no replica move is still adding it.
-    pub(super) fn has_joined(&self, id: u64) -> bool {
+    pub(super) fn has_joined(&self, id: ReplicaId) -> bool {
         self.has(id) && self.joining.is_none_or(|joining| joining.id != id)
     }
 
@@ -209,11 +178,11 @@ impl Row {
     }
 
     /// The member that is getting the new replica.
-    pub(crate) fn joining_home(&self) -> Option<u64> {
+    pub(crate) fn joining_home(&self) -> Option<MemberId> {
         self.replicas.last().filter(|_| self.joining.is_some()).map(|replica| replica.home)
     }
 
-    pub(crate) fn is_at(&self, member: u64) -> bool {
+    pub(crate) fn is_at(&self, member: MemberId) -> bool {
         self.listed().any(|replica| replica.home == member)
     }
 
@@ -222,10 +191,10 @@ impl Row {
     }
 
     /// Adds a replica at this member, and returns its id.
-    pub(crate) fn add(&mut self, home: u64) -> u64 {
+    pub(crate) fn add(&mut self, home: MemberId) -> ReplicaId {
         let id = self.next_id;
         self.replicas.push(Placed { id, home });
-        self.next_id += 1;
+        self.next_id.0 += 1;
         id
     }
 
@@ -236,18 +205,18 @@ impl Row {
     }
 
     /// Retires a replica whose directory must be kept. The planner then repairs the shard.
-    pub(super) fn begin_rebuild(&mut self, id: u64) {
+    pub(super) fn begin_rebuild(&mut self, id: ReplicaId) {
         self.retire(|replica| replica.id == id);
         self.rebuilt.push(id);
         self.rebuilt.drain(..self.rebuilt.len().saturating_sub(REBUILT_MAX));
     }
 
     /// The write index at or before which this replica is known to differ.
-    pub(crate) fn difference(&self, id: u64) -> Option<u64> {
+    pub(crate) fn difference(&self, id: ReplicaId) -> Option<u64> {
         self.different.iter().find(|it| it.replica == id).map(|it| it.index)
     }
 
-    pub(crate) fn differs(&self, id: u64) -> bool {
+    pub(crate) fn differs(&self, id: ReplicaId) -> bool {
         self.difference(id).is_some()
     }
 
@@ -262,9 +231,9 @@ impl Row {
         self.judged_at = version;
     }
 
-    /// Drops the retired replicas with these ids.
-    pub(super) fn drop_retired(&mut self, ids: &[u64]) {
-        for dropped in self.retired.extract_if(.., |replica| ids.contains(&replica.id)) {
+    /// Drops the retired replicas that match.
+    pub(super) fn drop_retired(&mut self, is_dropped: impl Fn(ReplicaId) -> bool) {
+        for dropped in self.retired.extract_if(.., |replica| is_dropped(replica.id)) {
             self.different.retain(|it| it.replica != dropped.id);
         }
     }
@@ -285,7 +254,7 @@ impl Row {
     }
 
     /// The recovery since which the shard has continued without this replica, if there is one.
-    pub(crate) fn retiring_recovery(&self, replica: u64) -> Option<&RecoveryRecord> {
+    pub(crate) fn retiring_recovery(&self, replica: ReplicaId) -> Option<&RecoveryRecord> {
         let since_it_survived = self.recoveries.iter().rev().take_while(|it| it.survivor.id != replica);
         since_it_survived.filter(|it| replica < it.next_id).last()
     }
@@ -326,7 +295,7 @@ impl Row {
     }
 }
 
-fn has_duplicates(values: impl Iterator<Item = u64>) -> bool {
+fn has_duplicates(values: impl Iterator<Item: Ord>) -> bool {
     let mut values = Vec::from_iter(values);
     values.sort_unstable();
     values.windows(2).any(|pair| pair[0] == pair[1])
@@ -376,14 +345,14 @@ impl Table {
                 *row = Row::default();
             }
         }
-        self.encode_to_vec()
+        self.encode()
     }
 
     /// Returns the table after this write, or `None` if the write was made for another version.
     pub(crate) fn after_write(&self, write: &[u8]) -> Option<Self> {
         let mut next = Self::decode(write).ok().filter(|next| next.version == self.version + 1)?;
         for (row, former) in next.shards.iter_mut().zip(&self.shards) {
-            let is_unchanged = row.next_id == 0;
+            let is_unchanged = row.next_id == ReplicaId(0);
             if is_unchanged {
                 row.clone_from(former);
             }
@@ -392,55 +361,55 @@ impl Table {
     }
 
     /// True if the table no longer lists this replica. A table from before the replica's creation says nothing about it.
-    pub(super) fn has_dropped(&self, shard: u16, replica: u64) -> bool {
+    pub(super) fn has_dropped(&self, shard: u16, replica: ReplicaId) -> bool {
         let knows_replica = |row: &Row| replica < row.next_id || !Rule::OnlyDroppedReplicaIsDeleted.holds();
         self.row(shard).is_some_and(|row| knows_replica(row) && row.listed().all(|it| it.id != replica))
     }
 
-    pub(super) fn is_rebuilt(&self, shard: u16, replica: u64) -> bool {
+    pub(super) fn is_rebuilt(&self, shard: u16, replica: ReplicaId) -> bool {
         self.row(shard).is_some_and(|row| row.rebuilt.contains(&replica))
     }
 
-    pub(super) fn is_retired_by_recovery(&self, shard: u16, replica: u64) -> bool {
+    pub(super) fn is_retired_by_recovery(&self, shard: u16, replica: ReplicaId) -> bool {
         self.row(shard).is_some_and(|row| row.retiring_recovery(replica).is_some())
     }
 
     /// True if a rebuild or a recovery has retired this replica.
-    pub(super) fn is_given_up(&self, shard: u16, replica: u64) -> bool {
+    pub(super) fn is_given_up(&self, shard: u16, replica: ReplicaId) -> bool {
         self.is_rebuilt(shard, replica) || self.is_retired_by_recovery(shard, replica)
     }
 
     /// The number of shards in which this member has a replica.
-    pub(crate) fn count_at(&self, member: u64) -> usize {
+    pub(crate) fn count_at(&self, member: MemberId) -> usize {
         self.shards.iter().filter(|row| row.is_at(member)).count()
     }
 
     /// True if a member that is leaving has no replica left. No later table takes that back.
-    pub(super) fn is_departing(&self, member: u64) -> bool {
+    pub(super) fn is_departing(&self, member: MemberId) -> bool {
         self.leaving.contains(&member) && self.count_at(member) == 0
     }
 
-    pub(super) fn leader_priority(&self, member: u64) -> u8 {
+    pub(super) fn leader_priority(&self, member: MemberId) -> u8 {
         self.leader_priorities.get(&member).map_or(0, |priority| *priority as u8)
     }
 
-    pub(crate) fn url(&self, home: u64) -> String {
+    pub(crate) fn url(&self, home: MemberId) -> String {
         self.urls.get(&home).cloned().unwrap_or_default()
     }
 
     /// The row of a shard, in the form that the shard's node works towards.
     pub(crate) fn target(&self, shard: u16) -> Option<Target> {
         let row = self.row(shard)?;
-        let replica = |&Placed { id, home }| TargetReplica { id, home, url: self.url(home) };
+        let replica = |&Placed { id, home }| TargetReplica { id: id.0, home: home.0, url: self.url(home) };
         Some(Target {
             replicas: row.replicas.iter().map(replica).collect(),
-            lost: row.retired.iter().filter(|it| self.is_gone(it.home)).map(|it| it.id).collect(),
-            next_id: row.next_id,
+            lost: row.retired.iter().filter(|it| self.is_gone(it.home)).map(|it| it.id.0).collect(),
+            next_id: row.next_id.0,
         })
     }
 
     /// True for a member that once had replicas, and that the root group has removed. It can never take part again.
-    pub(super) fn is_gone(&self, member: u64) -> bool {
+    pub(super) fn is_gone(&self, member: MemberId) -> bool {
         !self.members.contains(&member) && !self.leaving.contains(&member)
     }
 
@@ -449,9 +418,9 @@ impl Table {
     /// An initial replica begins as a voter. A later one begins empty, and waits for a snapshot.
     pub(crate) fn first_base(&self, shard: u16, root: &Identity) -> Option<MemberBase> {
         let row = self.row(shard)?;
-        let own = row.replicas.iter().find(|replica| replica.home == root.id)?;
+        let own = row.replicas.iter().find(|replica| replica.home == MemberId(root.id))?;
         let identity = Identity {
-            id: own.id,
+            id: own.id.0,
             url: self.url(own.home),
             moves: 0,
             shard: Some(shard.into()),
@@ -463,8 +432,8 @@ impl Table {
         let mut membership = Membership::default();
         membership.needs = PROTOCOL_OF_PACKS;
         for &Placed { id, home } in &row.initial {
-            membership.add(id, &replica_context(&self.url(home), home));
-            membership.promote(id);
+            membership.add(id.0, &replica_context(&self.url(home), home.0));
+            membership.promote(id.0);
         }
         let snapshot = SnapshotMeta { index: FIRST, term: FIRST, membership };
         let head = SnapshotHead { index: FIRST, ..SnapshotHead::default() };
@@ -500,13 +469,13 @@ impl StateMachine for Root {
     }
 
     fn save(&self, to: &mut dyn Write) -> io::Result<()> {
-        to.write_all(&self.table.encode_to_vec())
+        to.write_all(&self.table.encode())
     }
 
     fn restore(mut self, from: &mut dyn BufRead) -> io::Result<Self> {
         let mut bytes = Vec::new();
         from.read_to_end(&mut bytes)?;
-        self.set(Table::decode(&*bytes)?);
+        self.set(Table::decode(&bytes)?);
         Ok(self)
     }
 }
