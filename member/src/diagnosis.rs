@@ -1,5 +1,5 @@
 //! The one source of each error's message. `Display` prints the reason and then the advice. A front end that words errors itself
-//! takes the kind, the reason and the cure instead.
+//! takes the kind, the reason and the cure instead. `Problem` and `MoveObstacle` do the same in their own files.
 
 use std::collections::BTreeSet;
 use std::fmt;

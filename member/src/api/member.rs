@@ -329,7 +329,7 @@ impl<S: StateMachine<Answer = Vec<u8>>> Member<S> {
     pub fn submit(&self, data: impl Into<Vec<u8>>) -> Pending<Vec<u8>> {
         match data.into() {
             data if data.len() > WRITE_BYTES_MAX => refused(Refusal::TooLarge),
-            data => self.0.submit_write(arena::keep(data)),
+            data => self.0.submit(arena::keep(data)),
         }
     }
 }

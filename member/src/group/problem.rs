@@ -1,8 +1,13 @@
 //! What is wrong with a cluster whose members still run.
 //!
-//! A new kind of problem needs a variant, and an arm in `diagnose` and in `severity`. `/status`, the metrics, the log and
-//! `raftring-ctl` take everything else from those. The tests then ask for a sample in `error_samples.rs`, and for an entry in
-//! `docs/troubleshooting.md`. A node lists its problems in `Node::view`, and a member with shards in `shards/health/cluster_view.rs`.
+//! A new kind of problem needs:
+//!
+//! 1. A variant, and an arm in `diagnose` and in `severity`. `/status`, the metrics, the log and `raftring-ctl status` follow those.
+//! 2. Code that finds it. Without shards that is `Node::view`. With shards it is `shards/health/cluster_view.rs`, or `zones.rs` beside
+//!    it: of the nodes' problems only those of the root group reach the status.
+//! 3. A sample in `error_samples.rs`, and an entry in `docs/troubleshooting.md`. The tests ask for both.
+//!
+//! `raftring-ctl` 0.5.0 ignores the severity. It prints a new kind as a note, and still counts the cluster as healthy.
 
 use std::fmt;
 

@@ -1,10 +1,14 @@
-//! Submitted writes: each is repeated as a `write_once` until its outcome is certain.
+//! Submitted writes: each is repeated as a `write_once` until its outcome is certain, its time is over, or the member stops.
 //!
 //! A submission borrows a client for all its attempts, and returns it with the next number. The applier
 //! [keeps the answers](crate::apply::kept_answers), so a repetition gets the answer of the attempt that was applied.
 //!
 //! There is no thread or task here. A submission is the waker of the call that it waits for, so the thread that answers that call
 //! takes the next step. Only a repetition waits for a tick.
+//!
+//! The submitter owns the write and the caller's `Reply` throughout, and each attempt has a `Reply` of its own. Without shards that
+//! one waits in the raft thread's inbox, then in [`Writes`](super::writes) until its entry is committed, and last at the applier. A
+//! follower keeps it, and forwards a copy of the write. [`calls`](crate::shards::calls) has the way with shards.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::mem;

@@ -210,7 +210,7 @@ impl<S: StateMachine> Running<S> {
         if_dropped: Error,
         input: impl FnOnce(Reply<T>) -> Input<S>,
     ) -> Pending<T> {
-        self.submit(self.calls.begin(bytes, if_dropped), input)
+        self.enqueue(self.calls.begin(bytes, if_dropped), input)
     }
 
     /// Counts a call whose answer no caller awaits. Returns `None` if it is refused.
@@ -219,10 +219,10 @@ impl<S: StateMachine> Running<S> {
     }
 
     pub(crate) fn wait_for<T>(&self, wait: impl FnOnce(Reply<T>) -> Wait) -> Pending<T> {
-        self.submit(self.waits.begin(0, Refusal::Ended.into()), |reply| Input::Wait(wait(reply)))
+        self.enqueue(self.waits.begin(0, Refusal::Ended.into()), |reply| Input::Wait(wait(reply)))
     }
 
-    fn submit<T>(
+    fn enqueue<T>(
         &self,
         (reply, pending): (Option<Reply<T>>, Pending<T>),
         input: impl FnOnce(Reply<T>) -> Input<S>,
@@ -309,7 +309,7 @@ impl<S: StateMachine> Running<S> {
 }
 
 impl<S: StateMachine<Answer = Vec<u8>>> Running<S> {
-    pub(crate) fn submit_write(&self, data: Bytes) -> Pending<Vec<u8>> {
+    pub(crate) fn submit(&self, data: Bytes) -> Pending<Vec<u8>> {
         let pending = self.shared.submitter.submit(Arc::new(self.without_thread()), 0, data);
         pending.answered_by(address_of(&self.shared.progress), || Error::WouldDeadlock)
     }

@@ -157,7 +157,10 @@ impl Shards {
 impl Finding {
     /// True unless the problem is known to be only a risk.
     pub fn is_unhealthy(&self) -> bool {
-        self.severity.map_or(!RISKS_OF_0_5.contains(&&*self.kind), |severity| severity == Severity::Unhealthy)
+        match self.severity {
+            Some(severity) => severity == Severity::Unhealthy,
+            None => !RISKS_OF_0_5.contains(&&*self.kind),
+        }
     }
 }
 

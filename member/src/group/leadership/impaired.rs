@@ -58,9 +58,7 @@ impl Impaired {
         self.better_since = state.membership.voters().filter(is_better).map(since).collect();
     }
 
-    pub(super) fn note_granted(&mut self, state: &RaftState, to: u64) {
-        let url = state.membership.url_of(to);
-        slog::info!(state.logger(), "{} is less impaired: transferring the leadership", url);
+    pub(super) fn note_granted(&mut self, state: &RaftState) {
         self.better_since.clear();
         self.backoff.note_transfer(state.now.elapsed);
     }

@@ -5,24 +5,28 @@
 //!
 //! | [`Cause`] | the leader … | stated in | first wait | the transfer |
 //! |---|---|---|---|---|
-//! | `Stuck` | is impaired, and has committed nothing for an election timeout | [`impaired`] | 15 ticks | is forced |
+//! | `Stuck` | is clearly more impaired than another voter, and has committed nothing for an election timeout | [`impaired`] | 15 ticks | is forced |
 //! | `Stop` | stops, and has finished its calls | [`stop`](super::stop) | none | begins at once |
 //! | `Removal` | is to be removed | [`changes`](super::changes), [`conf_change_checks`](super::conf_change_checks) | none | begins at once |
 //! | `Stall` | has a state machine, a disk or a snapshot that does not keep up | [`stall`] | 1 s | begins at once |
 //! | `Impairment` | is clearly more impaired than another voter | [`impaired`] | 15 ticks | begins at once |
-//! | `Operator` | was asked to transfer | [`operator`] | none | awaits a response |
+//! | `Operator` | was asked to transfer, here or at a follower | [`operator`] | none | awaits a response |
 //! | `Retirement` | is a replica that the planner has retired | [`placement`](super::placement) | none | awaits a response |
 //! | `Preference` | has a lower priority than another voter, or a later place in the table | [`failback`] | 100 ticks | awaits a response |
 //!
 //! Writes wait during a transfer, and raft-rs gives up on a dead target only after an election timeout. The three lowest causes have
 //! a leader that serves well, so they must not risk that: their transfer begins when its target has responded to a further
-//! heartbeat, and never replaces another one. For the higher causes, staying costs more than that risk.
+//! heartbeat and [can lead](successors::can_lead), and never replaces a transfer that has begun, not even a lower one. For the higher
+//! causes, staying costs more than that risk.
 //!
-//! A stuck leader comes first because no other transfer of it could end: the target must first get all entries.
+//! A stuck leader comes first because no other transfer of it could end: the target must first get all entries. A forced
+//! transfer is one message, so it is never under way. If a target dies during a stop, `Node::publish` wishes for another one at once.
 //!
 //! A cause with a first wait may be wrong, so its wait doubles while its transfers follow each other closely ([`backoff`]).
 //!
-//! An election is no transfer. [`election_order`](super::election_order) decides which follower campaigns first.
+//! The former leader logs each transfer with its cause, at the level `info`. A leadership that moves without such a line has moved by
+//! an election: [`election_order`](super::election_order) decides which follower campaigns first after a leader's silence or exit, and
+//! [`placement`](super::placement) lets the preferred replica of a shard campaign after its start.
 
 mod backoff;
 mod failback;
@@ -84,7 +88,7 @@ pub(super) struct Leadership {
 }
 
 impl Leadership {
-    /// Grants or ignores a wish. A part whose wish is ignored states it again, unless the leadership moves anyway.
+    /// Grants or ignores a wish. A stop wishes only once, because it ends anyway. Every other cause wishes again while it holds.
     pub(super) fn decide(&mut self, state: &RaftState, Wish { cause, to }: Wish) -> Option<Step> {
         let to = to.or_else(|| successor(state)).filter(|_| state.is_leader())?;
         let under_way = self.begun.filter(|_| state.raft.raft.lead_transferee.is_some());
@@ -93,10 +97,12 @@ impl Leadership {
             return None;
         }
         let step = match cause {
-            Cause::Stuck => Some(Step::Force(to)),
+            Cause::Stuck => {
+                log_transfer(state, cause, to);
+                Some(Step::Force(to))
+            }
             Cause::Stop | Cause::Removal | Cause::Stall | Cause::Impairment => {
-                self.begun = Some(cause);
-                Some(Step::Transfer(to))
+                Some(self.begin(state, cause, to))
             }
             Cause::Operator | Cause::Retirement | Cause::Preference => {
                 if under_way.is_some() || !can_lead(state, to) {
@@ -107,7 +113,7 @@ impl Leadership {
             }
         };
         match cause {
-            Cause::Stuck | Cause::Impairment => self.impaired.note_granted(state, to),
+            Cause::Stuck | Cause::Impairment => self.impaired.note_granted(state),
             Cause::Stall => self.stall.note_granted(state, to),
             Cause::Preference => self.failback.note_granted(state),
             Cause::Stop | Cause::Removal | Cause::Operator | Cause::Retirement => {}
@@ -141,8 +147,15 @@ impl Leadership {
             return None;
         }
         self.calls.note_begun(from);
-        self.begun = Some(awaited.cause);
-        Some(Step::Transfer(from))
+        Some(self.begin(state, awaited.cause, from))
+    }
+
+    fn begin(&mut self, state: &RaftState, cause: Cause, to: u64) -> Step {
+        if state.raft.raft.lead_transferee != Some(to) {
+            log_transfer(state, cause, to);
+        }
+        self.begun = Some(cause);
+        Step::Transfer(to)
     }
 
     pub(super) fn note_new_leader(&mut self) {
@@ -157,8 +170,8 @@ impl Leadership {
 
     /// Answers the operator's calls that are over, and states the wishes of the others. A follower passes them to its leader.
     pub(super) fn advance_calls(&mut self, state: &RaftState) -> Vec<Step> {
-        let targets = self.calls.advance(state);
-        self.awaited.take_if(|awaited| targets.given_up.contains(&awaited.to));
+        let named = self.calls.advance(state);
+        self.awaited.take_if(|awaited| named.given_up.contains(&awaited.to));
         let step = |to| {
             if state.is_leader() {
                 self.decide(state, Cause::Operator.to(to))
@@ -166,7 +179,7 @@ impl Leadership {
                 Some(Step::Transfer(to))
             }
         };
-        targets.wanted.into_iter().filter_map(step).collect()
+        named.wanted.into_iter().filter_map(step).collect()
     }
 
     /// The successors as of the last review.
@@ -179,6 +192,21 @@ impl Leadership {
         self.successors = Successors::of(state);
         state.raft.raft.lead_transferee.is_some_and(|id| !state.peers.has_reported(id))
     }
+}
+
+fn log_transfer(state: &RaftState, cause: Cause, to: u64) {
+    let url = state.membership.url_of(to);
+    let reason = match cause {
+        Cause::Stuck => "is less impaired, and this member commits nothing",
+        Cause::Stop => "stays, and this member stops",
+        Cause::Removal => "stays, and this member is removed",
+        Cause::Stall => "keeps up, and this member does not",
+        Cause::Impairment => "is less impaired",
+        Cause::Operator => "was named by an operator",
+        Cause::Retirement => "stays, and this replica is retired",
+        Cause::Preference => "is preferred",
+    };
+    slog::info!(state.logger(), "{} {}: transferring the leadership", url, reason);
 }
 
 #[cfg(test)]

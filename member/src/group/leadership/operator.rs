@@ -24,7 +24,7 @@ pub(super) struct TransferCalls(Vec<TransferCall>);
 
 /// The voters that the calls have named, by what has become of the calls.
 #[derive(Default)]
-pub(super) struct Targets {
+pub(super) struct NamedVoters {
     /// These calls have timed out.
     pub(super) given_up: Vec<u64>,
     /// These calls go on, and the leader should be asked now.
@@ -43,30 +43,30 @@ impl TransferCalls {
     }
 
     /// Answers the calls that are over.
-    pub(super) fn advance(&mut self, state: &RaftState) -> Targets {
-        let mut targets = Targets::default();
+    pub(super) fn advance(&mut self, state: &RaftState) -> NamedVoters {
+        let mut named = NamedVoters::default();
         for mut call in mem::take(&mut self.0) {
             if call.to == state.raft.raft.leader_id {
                 call.reply.send(Ok(()));
                 continue;
             }
             if call.deadline <= state.now.elapsed {
-                targets.given_up.push(call.to);
+                named.given_up.push(call.to);
                 let error = if call.has_begun { Error::Unknown } else { obstacle(state, call.to).into() };
                 call.reply.send(Err(error));
                 continue;
             }
             if state.is_leader() {
-                targets.wanted.push(call.to);
+                named.wanted.push(call.to);
             } else if state.ticks > call.tick && would_transfer(state, call.to) {
                 // By now a heartbeat says whether the voter was alive at the time of the call. A leader of 0.2
                 // would not check that.
                 call.has_begun = true;
-                targets.wanted.push(call.to);
+                named.wanted.push(call.to);
             }
             self.0.push(call);
         }
-        targets
+        named
     }
 
     /// This leader has begun a transfer to this voter.

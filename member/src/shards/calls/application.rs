@@ -1,7 +1,8 @@
 //! The calls of the application at a member with shards: where each one goes first.
 //!
-//! A write or a query goes to the [`CallSender`], and a submitted write to the [`Submitter`], which uses that sender. A call that changes the table first reads the root group, so that the
-//! supervisor decides it with a table and a membership that are no older than the call.
+//! A write or a query goes to the [`CallSender`], and a submitted write to the [`Submitter`], which uses that sender. A call
+//! that changes the table first reads the root group, so that the supervisor decides it with a table and a membership that are no
+//! older than the call.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -136,17 +137,17 @@ impl<S: Sharded> ShardCalls<S> {
         self.after_root_read(call, move |router, _, reply| router.signal(Signal::Edit(edit(reply))))
     }
 
-    /// Runs `submit` on the root group's applier, once this member has applied all that the root group had committed at the call.
+    /// Runs `then` on the root group's applier, once this member has applied all that the root group had committed at the call.
     fn after_root_read<T: Send + 'static>(
         &self,
         call: NewCall<T>,
-        submit: impl FnOnce(&Router<S>, &dyn RootGroup, Reply<T>) + Send + 'static,
+        then: impl FnOnce(&Router<S>, &dyn RootGroup, Reply<T>) + Send + 'static,
     ) -> Pending<T> {
         let router = Arc::clone(&self.router);
         let root = Arc::clone(&self.root);
         self.sender.begin(call, |reply| {
             let reader = Reader::State(Box::new(move |read| match read {
-                Ok(_) => submit(&router, &*root, reply),
+                Ok(_) => then(&router, &*root, reply),
                 Err(error) => reply.send(Err(error)),
             }));
             self.root.push(Input::Read(reader));

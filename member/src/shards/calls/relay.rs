@@ -1,4 +1,4 @@
-//! Passes the calls of one spread shard to its leader, at a member that has no replica that can take them.
+//! Passes the calls of one shard to its leader, at a member that has no replica that can take them.
 //!
 //! A relayed write takes these steps. Queries take the same steps in a separate queue, so they never wait for a write.
 //!

@@ -3,7 +3,7 @@
 //! 1. A request arrives as an [`Incoming`]. Unless the replica here leads in the request's term, the shard's
 //!    worker drops the request. The response then has no outcomes, which means that no call has had an effect,
 //!    and names the leader that this member knows.
-//! 2. [`RelayServer::serve`] submits each call to the node like a call of this member. Each write is bound to the request's term.
+//! 2. [`RelayServer::serve`] passes each call to the node like a call of this member. Each write is bound to the request's term.
 //!    A batch of writes that arrives after a later batch of the same member is dropped, as in step 1.
 //! 3. A [`Collector`] waits for the results without a thread or a task. The thread that produces the last
 //!    result sends the response.
@@ -124,7 +124,7 @@ impl RelayServer {
         self.last_batches.retain(|member, _| is_member(member));
     }
 
-    /// Submits the calls of a request. The replica here must lead in the request's term.
+    /// Passes the calls of a request to the node. The replica here must lead in the request's term.
     ///
     /// The first call beyond the limit of open calls is refused, and the later ones get no outcome. The relay
     /// retries all of them.
@@ -132,7 +132,7 @@ impl RelayServer {
         &mut self,
         incoming: &mut Incoming,
         progress: &Arc<Progress>,
-        mut submit: impl FnMut(Input<S>),
+        mut enqueue: impl FnMut(Input<S>),
     ) {
         let RelayHead { term, start, number, has_queries, .. } = incoming.request.head;
         if !has_queries {
@@ -157,7 +157,7 @@ impl RelayServer {
             pending.push_back(answer);
             let Some(reply) = reply else { break };
             let call = ShardCall::new(body, has_queries, (!has_queries).then_some(term), reply);
-            submit(unless_response_is_full(call.into_input(progress), &answer_bytes));
+            enqueue(unless_response_is_full(call.into_input(progress), &answer_bytes));
         }
         let has_more_calls = pending.len() < count;
         let collecting =

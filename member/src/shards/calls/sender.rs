@@ -116,9 +116,13 @@ impl<S: Sharded> CallSender<S> {
         }))));
     }
 
-    pub(crate) fn begin<T>(&self, (reply, pending): NewCall<T>, submit: impl FnOnce(Reply<T>)) -> Pending<T> {
+    pub(crate) fn begin<T>(
+        &self,
+        (reply, pending): NewCall<T>,
+        pass_on: impl FnOnce(Reply<T>),
+    ) -> Pending<T> {
         if let Some(reply) = reply {
-            submit(reply);
+            pass_on(reply);
         }
         pending.answered_by(self.address(), || Error::WouldDeadlock)
     }

@@ -26,9 +26,9 @@ const UNREACHABLE: u64 = u64::MAX;
 pub(crate) struct Unfiled {
     /// How far the own log went before the damage.
     #[prost(message, required, tag = "1")]
-    pub(super) mark: LogMark,
+    pub(crate) mark: LogMark,
     #[prost(message, repeated, tag = "2")]
-    pub(super) records: Vec<ShardRecord>,
+    pub(crate) records: Vec<ShardRecord>,
 }
 
 pub(super) struct DamagedLog<D> {
