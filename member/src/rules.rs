@@ -246,6 +246,8 @@ pub(crate) enum Rule {
     LongPausesAreRemembered,
     /// A replica move that makes progress is not given up.
     ProgressExtendsMove,
+    /// A replica move outlasts a brief stall of its target's disk.
+    BriefStallKeepsMove,
     /// A snapshot that is saved for a follower whose transfers keep failing is no progress.
     FutileSaveIsNoProgress,
     /// Other members are preferred to the target of a stalled replica move.

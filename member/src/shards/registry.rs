@@ -116,6 +116,11 @@ impl ReplicaInfo {
         self.view.as_ref()
     }
 
+    /// True if this is the replica with this id, and it has neither failed nor been closed.
+    pub(crate) fn is_open(&self, id: ReplicaId) -> bool {
+        self.phase == Phase::Assigned && self.id == Some(id)
+    }
+
     pub(crate) fn has_failed(&self) -> bool {
         self.phase == Phase::Failed
     }

@@ -13,7 +13,8 @@ use crate::shards::table::{Row, Table};
 use crate::wire::ids::{MemberId, ReplicaId};
 use crate::wire::report::Stage;
 
-/// A move counts as stalled after this many election timeouts without progress. If its target is impaired, it is given up then.
+/// A move counts as stalled after this many election timeouts without progress. If its target is impaired or its
+/// disk hangs, the move is given up then.
 const STALL_ELECTIONS: u32 = 30;
 
 /// Another move is given up after this many, plus `TRANSFER_FACTOR` times its snapshot's transfer time. That leaves time for a `save` or a
@@ -93,7 +94,8 @@ impl MoveTracker {
             stalled.shards.push(shard);
             let Some(target) = table.shards[usize::from(shard)].joining_home() else { continue };
             self.stalled_at.insert(target, now);
-            if impaired.contains(&target) || idle >= abandon_time(config, leader.bytes) {
+            let hangs = reports.of(target).is_some_and(|report| report.is_disk_hung);
+            if hangs || impaired.contains(&target) || idle >= abandon_time(config, leader.bytes) {
                 stalled.abandoned.push(shard);
             }
         }

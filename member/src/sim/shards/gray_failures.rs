@@ -263,6 +263,24 @@ fn a_move_over_a_slow_link_ends() {
 
 #[test]
 #[ignore = "long"]
+fn a_brief_stall_of_the_target_s_disk_gives_up_no_move() {
+    assert_needs(&[Rule::BriefStallKeepsMove], Shape::SPREAD, |world| {
+        begin_slow_moves(world, 20 * SECOND)?;
+        world.run_for(10 * SECOND)?;
+        world.machines[5].app.hangs_until.insert(Thread::Journal, world.now + 3 * SECOND);
+        world.network.shard_snapshot_time = MS;
+        world.run_for(15 * SECOND)?;
+        world.run_until_healthy()?;
+        let table = world.cluster.root.table();
+        let begun: usize =
+            table.shards.iter().map(|row| row.next_id.0 as usize - row.initial.len() - 1).sum();
+        let kept = table.count_at(MemberId(world.machines[5].id.ok_or("it has not joined")?));
+        check(begun == kept, || format!("{begun} moves have begun for {kept} replicas"))
+    });
+}
+
+#[test]
+#[ignore = "long"]
 fn a_move_without_progress_is_reported_and_its_target_is_avoided() {
     assert_needs(&[Rule::StalledTargetIsAvoided], Shape::SPREAD, |world| {
         world.machines[5].app.hangs_until.extend((0..SHARDS).map(|shard| (Thread::State(shard), FOR_EVER)));

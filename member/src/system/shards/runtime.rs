@@ -176,13 +176,15 @@ impl<S: Sharded> Raft for Mailbox<S> {
     fn snapshot_sink(&self, snapshot: &Message) -> Result<Box<dyn SnapshotSink>, SinkError> {
         let sink = self.sinks.open(snapshot.snapshot_index(), self.router.is_restoring(self.shard))?;
         let registry = Arc::clone(self.router.registry());
-        Ok(Box::new(CountingSink { sink, count: ReceivedBytes { registry, shard: self.shard, bytes: 0 } }))
+        let count = ReceivedBytes { registry, shard: self.shard, bytes: 0 };
+        Ok(Box::new(ReplicaSink { sink, replica: ReplicaId(snapshot.to()), count }))
     }
 }
 
-/// Shows the coordinator that a replica move makes progress.
-struct CountingSink {
+/// Shows the coordinator that a replica move makes progress, and ends the transfer if the move is given up.
+struct ReplicaSink {
     sink: CheckedSink,
+    replica: ReplicaId,
     count: ReceivedBytes,
 }
 
@@ -198,8 +200,11 @@ impl Drop for ReceivedBytes {
     }
 }
 
-impl SnapshotSink for CountingSink {
+impl SnapshotSink for ReplicaSink {
     fn write(&mut self, bytes: &[u8]) -> Result<(), SinkError> {
+        if !self.count.registry.replica(self.count.shard).is_open(self.replica) {
+            return Err(SinkError::Failed("the replica has been given up".to_owned()));
+        }
         self.sink.write(bytes)?;
         self.count.bytes += bytes.len() as u64;
         self.count.registry.publish_received_bytes(self.count.shard, self.count.bytes);

@@ -16,7 +16,7 @@ use crate::rules::Rule;
 use crate::shards::control::sources::Sources;
 use crate::shards::table::{Joining, Placed, Row, Table};
 use crate::wire::ids::MemberId;
-use crate::wire::report::LeaderReport;
+use crate::wire::report::{LeaderReport, MemberReport};
 
 /// The most new replicas that one member receives at a time.
 pub(super) const INCOMING_MAX: usize = 2;
@@ -161,10 +161,14 @@ fn advance_move(table: &mut Table, shard: u16, Situation { reports, silent, stal
     let Some(leader) = reports.leader_report(shard) else { return };
     let last = row.replicas.len() - 1;
     let home = row.replicas[last].home;
+    // A disk that hangs may return at once. If it does not, the move makes no progress, and is abandoned for that.
+    let has_lasting_trouble = |report: &MemberReport| {
+        report.is_troubled && (!report.is_disk_hung || !Rule::BriefStallKeepsMove.holds())
+    };
     let is_stuck = silent.contains(&home)
         || stalled.abandoned.contains(&shard)
         || reports.failure_of(shard, row.replicas[last]).is_some()
-        || reports.of(home).is_some_and(|report| report.is_troubled);
+        || reports.of(home).is_some_and(has_lasting_trouble);
     if leader.is_settled && leader.has_voter(id) && leader.is_ready(id) {
         // The new replica takes the old one's rank for the leadership.
         if let Some(rank) = row.replicas.iter().position(|replica| Some(replica.id) == replaces) {
