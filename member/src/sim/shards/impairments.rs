@@ -16,7 +16,7 @@ use crate::sim::faults::{End, SLOW_SYNC};
 use crate::sim::history::{Step, check};
 use crate::sim::network::{Cut, Degradation};
 use crate::sim::process::volume_bytes;
-use crate::sim::world::{FOR_EVER, SECOND};
+use crate::sim::world::{FOR_EVER, MS, SECOND};
 use crate::{Cure, Problem};
 
 pub(super) const EIGHT_HOURS: i64 = 8 * 3_600 * SECOND as i64;
@@ -75,6 +75,8 @@ impl Impairment {
 
 impl World<'_> {
     pub(super) fn survive_random_impairment(&mut self) -> Result<(), Broken> {
+        // A probe of a disk takes up to four times this. Above 100 ms the health would rightly name a member without an impairment.
+        self.sync_time = self.sync_time.min(20 * MS);
         // The delay of a member falls only a few periods after its fault has ended.
         self.advance_to(self.faults_end + 7 * SECOND)?;
         self.poll_until(|world| world.problems().is_empty())?;
@@ -270,6 +272,10 @@ impl World<'_> {
     fn carry_out_cures(&mut self, impairment: Impairment) -> Result<(), Broken> {
         for machine in &mut self.machines {
             machine.app.differs = None;
+        }
+        // Until the reports show the delay too, only the root group's leader names a slow member, and not at every tick.
+        if matches!(impairment, Impairment::SlowDisk(_)) {
+            self.poll_until(|world| !world.problems().is_empty())?;
         }
         for problem in self.problems() {
             self.cure(&problem)?;
