@@ -83,11 +83,17 @@ impl Error {
                 "unknown",
                 "the outcome is unknown: the call may take effect, now or later",
                 [Cure::CheckOutcome],
-            ).continue_with("; repeat a write only as `write_once`, and look for a change of members or leader in `status()`"),
+            )
+            .continue_with(
+                "; repeat a write only as `write_once`, and look for a change of members or leader \
+                 in `status()`",
+            ),
             Self::AppliedBefore => {
-                Diagnosis::new("applied_before", "this write was applied before", [Cure::GoOn]).advise("go on with the next number")
+                Diagnosis::new("applied_before", "this write was applied before", [Cure::GoOn])
+                    .advise("go on with the next number")
             }
-            Self::WouldDeadlock => Diagnosis::new("would_deadlock", OWN_THREAD, [Cure::FixProgram]).advise("the call goes on, so wait on another thread"),
+            Self::WouldDeadlock => Diagnosis::new("would_deadlock", OWN_THREAD, [Cure::FixProgram])
+                .advise("the call goes on, so wait on another thread"),
         }
     }
 }
@@ -134,82 +140,103 @@ impl Refusal {
                     Cure::RecoverCluster,
                     Cure::RestoreBackup,
                 ],
-            ).advise("check that a majority of the members runs, see this member's log, and try again; if most of their \
-                 disks are lost, see `recover`, or with shards `Shard::recover` and `restore`"),
+            )
+            .advise(
+                "check that a majority of the members runs, see this member's log, and try again; \
+                 if most of their disks are lost, see `recover`, or with shards `Shard::recover` \
+                 and `restore`",
+            ),
             Self::NoCommit => Diagnosis::new(
                 "no_commit",
                 "the leader cannot commit",
                 [Cure::StartMembers, Cure::ReadLogs, Cure::RepairDisk],
-            ).advise("check the logs and disks of the others, of which too many lag or are down"),
+            )
+            .advise("check the logs and disks of the others, of which too many lag or are down"),
             Self::CatchingUp => Diagnosis::new(
                 "catching_up",
                 "this member is catching up with the leader",
                 [Cure::Retry, Cure::TryAnotherMember, Cure::ReadLogs],
-            ).advise("try again or at another member; if it lasts, see the logs of both"),
+            )
+            .advise("try again or at another member; if it lasts, see the logs of both"),
             Self::LeaderBehind => Diagnosis::new(
                 "leader_behind",
                 "the leader's state machine is too far behind the log",
                 [Cure::SlowDown, raise("log_bytes")],
-            ).advise("write more slowly, or raise `log_bytes`"),
+            )
+            .advise("write more slowly, or raise `log_bytes`"),
             Self::NoLink => Diagnosis::new(
                 "no_link",
                 "this member has no link to the leader",
                 [Cure::RepairNetwork, Cure::TryAnotherMember, Cure::ReadLogs],
-            ).advise("repair the network, in which a proxy must pass TCP through; see this member's log"),
+            )
+            .advise("repair the network, in which a proxy must pass TCP through; see this member's log"),
             Self::SlowLink => Diagnosis::new(
                 "slow_link",
                 "earlier writes are still on their way to the leader",
                 [Cure::SlowDown, raise("timeout")],
-            ).advise("write less over this link, or raise `timeout`"),
+            )
+            .advise("write less over this link, or raise `timeout`"),
             Self::Busy => Diagnosis::new(
                 "busy",
                 format!("{CALLS_MAX} calls or {} MiB wait at this member", CALL_BYTES_MAX >> 20),
                 [Cure::SlowDown],
-            ).advise("await some of them first"),
+            )
+            .advise("await some of them first"),
             Self::Behind => Diagnosis::new(
                 "behind",
                 "the state machine is too far behind the log",
                 [Cure::SlowDown, raise("log_bytes")],
-            ).advise("write more slowly, or raise `log_bytes`"),
+            )
+            .advise("write more slowly, or raise `log_bytes`"),
             Self::TooLarge => Diagnosis::new(
                 "too_large",
                 format!("a write has at most {} MiB", WRITE_BYTES_MAX >> 20),
                 [Cure::CorrectArguments],
-            ).advise("split it"),
+            )
+            .advise("split it"),
             Self::Ended => Diagnosis::new(
                 "ended",
                 "this member is stopping or has stopped",
                 [Cure::FindFailure, Cure::TryAnotherMember],
-            ).advise("`ended()` returns why"),
+            )
+            .advise("`ended()` returns why"),
             Self::Panicked => {
-                Diagnosis::new("panicked", "the function of the read has panicked", [Cure::FixProgram]).advise("fix it; the panic is on standard error")
+                Diagnosis::new("panicked", "the function of the read has panicked", [Cure::FixProgram])
+                    .advise("fix it; the panic is on standard error")
             }
             Self::UnknownClient => {
-                Diagnosis::new("unknown_client", "the client is unknown or has expired", [Cure::NewClient]).advise("get another id from `new_client`")
+                Diagnosis::new("unknown_client", "the client is unknown or has expired", [Cure::NewClient])
+                    .advise("get another id from `new_client`")
             }
             Self::OldNumber => Diagnosis::new(
                 "old_number",
                 "the number is below that of the client's last write",
                 [Cure::CorrectArguments],
-            ).advise("count from 1, one write at a time"),
+            )
+            .advise("count from 1, one write at a time"),
             Self::Url(cause) => Diagnosis::new("url", cause, [Cure::CorrectArguments]),
             Self::NotAMember => {
-                Diagnosis::new("not_a_member", "no member has this URL", [Cure::ChooseMember]).advise("`status()` lists them")
+                Diagnosis::new("not_a_member", "no member has this URL", [Cure::ChooseMember])
+                    .advise("`status()` lists them")
             }
             Self::LastVoter => {
-                Diagnosis::new("last_voter", "the last voter cannot be removed", [Cure::AddMember]).advise("add another member first")
+                Diagnosis::new("last_voter", "the last voter cannot be removed", [Cure::AddMember])
+                    .advise("add another member first")
             }
             Self::TooManyAllowed => Diagnosis::new(
                 "too_many_allowed",
                 format!("{MEMBERS_MAX} URLs are allowed already"),
                 [Cure::RemoveAllowedUrl],
-            ).advise("take one back with `remove`"),
-            Self::Deposed => Diagnosis::new("deposed", "the term is over", [Cure::AwaitLeadership]).advise("wait for `leading()` again"),
+            )
+            .advise("take one back with `remove`"),
+            Self::Deposed => Diagnosis::new("deposed", "the term is over", [Cure::AwaitLeadership])
+                .advise("wait for `leading()` again"),
             Self::NotAVoter => Diagnosis::new(
                 "not_a_voter",
                 "that member does not vote, and cannot lead",
                 [Cure::ChooseVoter],
-            ).advise("`status()` lists the voters"),
+            )
+            .advise("`status()` lists the voters"),
             Self::Snapshot(cause) => Diagnosis::new(
                 "snapshot",
                 format!("this member cannot take a snapshot: {cause}"),
@@ -219,54 +246,69 @@ impl Refusal {
                 "no_majority_without",
                 "without that member the others would be no majority",
                 [Cure::StartMembers, Cure::Retry, Cure::RemoveLostMembers],
-            ).advise("first start or remove the voters that are down, lag or are stopping"),
+            )
+            .advise("first start or remove the voters that are down, lag or are stopping"),
             Self::RemovalPending(url) => Diagnosis::new(
                 "removal_pending",
                 format!("the removal of {url} is pending, and would follow"),
                 [Cure::CancelRemoval { url: url.clone() }, Cure::Wait],
-            ).advise("take it back with `cancel_removal` first"),
+            )
+            .advise("take it back with `cancel_removal` first"),
             Self::Changing => Diagnosis::new(
                 "changing",
-                "the members or their leader were changing, or this member was paused or its disk hung",
+                "the members or their leader were changing, or this member was paused or its disk \
+                 hung",
                 [Cure::Retry],
-            ).advise("try again"),
+            )
+            .advise("try again"),
             Self::CannotLead(url) => Diagnosis::new(
                 "cannot_lead",
                 format!("{url} is down, lags or is stopping, and cannot take the leadership"),
                 [Cure::ReadLogs, Cure::ChooseVoter],
-            ).advise("see its log, or choose another voter"),
+            )
+            .advise("see its log, or choose another voter"),
             Self::Outdated(url) => Diagnosis::new(
                 "outdated",
                 format!("{url} is of an earlier release, which does not have this call"),
                 [Cure::Upgrade { url: Some(url.clone()) }],
-            ).advise("upgrade it first"),
+            )
+            .advise("upgrade it first"),
             Self::UrlInUse => Diagnosis::new(
                 "url_in_use",
                 "another member has the new URL, or is moving there",
                 [Cure::VacateUrl],
-            ).advise("remove it or move it away first"),
+            )
+            .advise("remove it or move it away first"),
             Self::NoCertificate(url) => Diagnosis::new(
                 "no_certificate",
                 format!("{url} has no certificate, and could not connect to the new URL"),
                 [Cure::AddCertificate { url: url.clone() }],
-            ).advise("restart it with `tls` first"),
+            )
+            .advise("restart it with `tls` first"),
             Self::ShardFailed(cause) => Diagnosis::new(
                 "shard_failed",
                 format!("a replica of this shard has failed ({cause})"),
                 [Cure::TryAnotherMember, Cure::RebuildReplicas, Cure::FixProgram],
-            ).advise("the problems in the status name the cure; while most replicas run, try another member"),
+            )
+            .advise(
+                "the problems in the status name the cure; while most replicas run, try another \
+                 member",
+            ),
             Self::SlowDisk => Diagnosis::new(
                 "slow_disk",
                 "this member's disk hangs or is too slow for the writes",
                 [Cure::RepairDisk, Cure::TryAnotherMember],
-            ).advise("check it, or try another member"),
+            )
+            .advise("check it, or try another member"),
             Self::FullDisk => Diagnosis::new(
                 "full_disk",
                 "this member's disk is nearly full",
                 [Cure::MakeRoom { url: None }, Cure::TryAnotherMember],
-            ).advise("make room on it, or try another member"),
+            )
+            .advise("make room on it, or try another member"),
             Self::Leaving => {
-                Diagnosis::new("leaving", "this member is being removed", [Cure::TryAnotherMember]).advise("try another one")
+                Diagnosis::new("leaving", "this member is being removed", [Cure::TryAnotherMember])
+                    .advise("try another one")
             }
             Self::NoMajorityInShard(shard) => Diagnosis::new(
                 "no_majority_in_shard",
@@ -277,99 +319,136 @@ impl Refusal {
                     Cure::Wait,
                     Cure::RecoverShard { shard: Some(*shard) },
                 ],
-            ).advise("find where it has failed or lags in `Status::shards` of each member, and restart that member or \
-                 wait; a spread shard that has lost its majority needs `Shard::recover` first"),
+            )
+            .advise(
+                "find where it has failed or lags in `Status::shards` of each member, and restart \
+                 that member or wait; a spread shard that has lost its majority needs \
+                 `Shard::recover` first",
+            ),
             Self::NoReplica => {
-                Diagnosis::new("no_replica", "this member has no replica of the shard", [Cure::TryReplica]).advise("use `Shard::query`, or a member that `Shard::status` lists")
+                Diagnosis::new("no_replica", "this member has no replica of the shard", [Cure::TryReplica])
+                    .advise("use `Shard::query`, or a member that `Shard::status` lists")
             }
             Self::NoRoom => Diagnosis::new(
                 "no_room",
                 "the other members have no room for that member's shards",
                 [Cure::AddMember, Cure::MakeRoom { url: None }],
-            ).advise("add a member, or make room on their disks"),
+            )
+            .advise("add a member, or make room on their disks"),
             Self::NotSpread => Diagnosis::new(
                 "not_spread",
                 "this cluster has every shard on every member",
                 [Cure::UseSpreadShards],
-            ).continue_with(", and the call is for `Layout::spread`"),
+            )
+            .continue_with(", and the call is for `Layout::spread`"),
             Self::RemovalIsFinal => Diagnosis::new(
                 "removal_is_final",
                 "that removal cannot be cancelled any more",
                 [Cure::Wait, Cure::AddMember],
-            ).advise("let it finish, and add the member again"),
-            Self::Cancelled => Diagnosis::new("cancelled", "the removal was cancelled, so the member stays", [Cure::GoOn]),
+            )
+            .advise("let it finish, and add the member again"),
+            Self::Cancelled => {
+                Diagnosis::new("cancelled", "the removal was cancelled, so the member stays", [Cure::GoOn])
+            }
             Self::NotLost => Diagnosis::new(
                 "not_lost",
                 "a majority of the shard's replicas runs, so it needs no recovery",
                 [Cure::GoOn, Cure::ReadLogs],
-            ).advise("this member reaches them; if they elect no leader, see the logs of their members"),
+            )
+            .advise("this member reaches them; if they elect no leader, see the logs of their members"),
             Self::NoSurvivor => Diagnosis::new(
                 "no_survivor",
                 "no replica of the shard runs",
                 [Cure::StartMembers, Cure::RestartFailedShards, Cure::RepairDisk, Cure::RestoreBackup],
-            ).advise("start a member that has one, repair one at which it has failed or hangs, or restore a backup"),
+            )
+            .advise(
+                "start a member that has one, repair one at which it has failed or hangs, or \
+                 restore a backup",
+            ),
             Self::StillReached(sightings) => Diagnosis::new(
                 "still_reached",
                 format!("a member that still runs is not lost: {}", describe_sightings(sightings)),
                 [Cure::RepairNetwork, stop_reached(sightings)],
-            ).continue_with("; repair the network between the members, or stop that member first"),
+            )
+            .continue_with("; repair the network between the members, or stop that member first"),
             Self::MaybeCutOff(urls) => Diagnosis::new(
                 "maybe_cut_off",
                 format!("no member hears {}, which may only be cut off and still serve", urls.join(", ")),
                 [Cure::RepairNetwork, Cure::DeclareLost { urls: urls.clone() }],
-            ).advise("repair the network, or make sure that they are lost for good and name them in `Shards::declare_lost`"),
+            )
+            .advise(
+                "repair the network, or make sure that they are lost for good and name them in \
+                 `Shards::declare_lost`",
+            ),
             Self::TooFewWitnesses => Diagnosis::new(
                 "too_few_witnesses",
                 "this member hears too few others to tell which are lost",
                 [Cure::TryAnotherMember, Cure::RepairNetwork],
-            ).advise("ask another member, or repair the network"),
+            )
+            .advise("ask another member, or repair the network"),
             Self::SurvivorIsImpaired(url) => Diagnosis::new(
                 "survivor_is_impaired",
                 format!(
-                    "{url} has the best replica, but its disk is nearly full or it does not reach the root group's leader"
+                    "{url} has the best replica, but its disk is nearly full or it does not reach the \
+                 root group's leader"
                 ),
                 [Cure::MakeRoom { url: Some(url.clone()) }, Cure::RepairNetwork],
-            ).advise("repair that first"),
+            )
+            .advise("repair that first"),
             Self::ShardIsFull => Diagnosis::new(
                 "shard_is_full",
                 "too many replicas of this shard are on full disks",
                 [Cure::MakeRoom { url: None }, Cure::AddMember],
-            ).advise("make room on those, or add members if the shards are spread"),
+            )
+            .advise("make room on those, or add members if the shards are spread"),
             Self::Overloaded => Diagnosis::new(
                 "overloaded",
                 "calls arrive faster than the leader and its links can take them",
                 [Cure::SlowDown, raise("timeout")],
-            ).advise("keep fewer in flight, or raise `timeout`"),
+            )
+            .advise("keep fewer in flight, or raise `timeout`"),
             Self::NothingToRebuild => Diagnosis::new(
                 "nothing_to_rebuild",
                 "that member has no replica of the shard",
                 [Cure::CorrectArguments],
-            ).advise("choose a member that has one"),
+            )
+            .advise("choose a member that has one"),
             Self::NoMajorityToCopy(shard) => Diagnosis::new(
                 "no_majority_to_copy",
                 format!("the other replicas of shard {shard} that run and keep up are no majority"),
                 [Cure::StartMembers, Cure::Wait],
-            ).advise("start the members that are down, or wait"),
+            )
+            .advise("start the members that are down, or wait"),
             Self::LeaderDiffers => Diagnosis::new(
                 "leader_differs",
                 "each other replica that runs differs, so this one may be the only right one",
                 [Cure::StartMembers, Cure::RebuildReplicas, Cure::ChooseReplica],
-            ).advise("start the members that are down, rebuild the others first, or choose the one to keep"),
+            )
+            .advise(
+                "start the members that are down, rebuild the others first, or choose the one to \
+                 keep",
+            ),
             Self::MostReplicasFailed(cause) => Diagnosis::new(
                 "most_replicas_failed",
                 format!("most replicas of the shard have failed ({cause})"),
                 [Cure::FixProgram, Cure::StartMembers, Cure::RestoreBackup],
-            ).advise("restart the members with a fixed program, start those that are down, or restore a backup"),
+            )
+            .advise(
+                "restart the members with a fixed program, start those that are down, or restore a \
+                 backup",
+            ),
             Self::ReplicaIsDown(url) => Diagnosis::new(
                 "replica_is_down",
                 format!("{url} does not respond, so its replica cannot be copied"),
                 [Cure::StartMembers, Cure::ChooseReplica],
-            ).advise("start that member, or choose another replica"),
+            )
+            .advise("start that member, or choose another replica"),
             Self::ReplicaIsBehind(url) => Diagnosis::new(
                 "replica_is_behind",
                 format!("the replica at {url} is behind its leader, so it cannot be copied"),
                 [Cure::Retry, Cure::ChooseReplica],
-            ).advise("try again, or choose another replica"),
+            )
+            .advise("try again, or choose another replica"),
             Self::NeedsFailedReplicas { shard, urls, cause } => Diagnosis::new(
                 "needs_failed_replicas",
                 format!(
@@ -381,13 +460,17 @@ impl Refusal {
                     Cure::StartMembers,
                     Cure::RecoverWithout { shard: *shard, urls: urls.clone() },
                 ],
-            ).advise("restart those members with a fixed program or with their missing files, start the members that are \
-                 down, or recover the shard without those replicas"),
+            )
+            .advise(
+                "restart those members with a fixed program or with their missing files, start the \
+                 members that are down, or recover the shard without those replicas",
+            ),
             Self::NotAllUpgraded => Diagnosis::new(
                 "not_all_upgraded",
                 "a member is down, or runs raftring 0.4.0 or earlier",
                 [Cure::StartMembers, Cure::UpgradeMembers],
-            ).advise("start or upgrade it first"),
+            )
+            .advise("start or upgrade it first"),
         }
     }
 }
@@ -422,16 +505,20 @@ impl Failure {
 
     fn diagnose(&self) -> Diagnosis {
         match self {
-            Self::Config { setting, advice } => Diagnosis::new("config", format!("{setting}: {advice}"), [correct(setting)]),
+            Self::Config { setting, advice } => {
+                Diagnosis::new("config", format!("{setting}: {advice}"), [correct(setting)])
+            }
             Self::OtherCluster { own, other, place } => Diagnosis::new(
                 "other_cluster",
                 format!("this member is for cluster {own:?}, but {place} belongs to {other:?}"),
                 [correct("name"), correct("members"), Cure::CorrectArguments],
-            ).advise("correct one of them"),
+            )
+            .advise("correct one of them"),
             Self::OtherUrl(url) => Diagnosis::new(
                 "other_url",
                 format!(
-                    "the directory belongs to the member at {url}, and no member that has responded knows of a move"
+                    "the directory belongs to the member at {url}, and no member that has responded \
+                 knows of a move"
                 ),
                 [
                     correct("url"),
@@ -439,15 +526,20 @@ impl Failure {
                     Cure::StartMembers,
                     correct("members"),
                 ],
-            ).advise("use that URL, or move the member first. If that is done, start the others, and list their present \
-                 URLs in `members`"),
+            )
+            .advise(
+                "use that URL, or move the member first. If that is done, start the others, and \
+                 list their present URLs in `members`",
+            ),
             Self::Locked => Diagnosis::new(
                 "locked",
                 "the directory is in use",
                 [Cure::ProvideResource, Cure::CorrectArguments],
-            ).advise("stop the member that runs in it, or give this one its own"),
+            )
+            .advise("stop the member that runs in it, or give this one its own"),
             Self::NoData => {
-                Diagnosis::new("no_data", "the directory has no data of a member", [Cure::CorrectArguments]).advise("give the one that was passed to `Member::open`")
+                Diagnosis::new("no_data", "the directory has no data of a member", [Cure::CorrectArguments])
+                    .advise("give the one that was passed to `Member::open`")
             }
             Self::NotJoined(cause) => Diagnosis::new(
                 "not_joined",
@@ -458,66 +550,94 @@ impl Failure {
                 "removed",
                 "this member was removed from the cluster",
                 [Cure::GoOn, Cure::Rejoin],
-            ).advise("stop and disable its service, because it joins again from an empty directory; then delete its \
-                 directory, or move it away if replicas are set aside in it"),
-            Self::Disk(error) => Diagnosis::new("disk", error.to_string(), [disk_cure(error).cure]).advise(format!("{}, and try again", disk_cure(error).advice)),
-            Self::Damaged(cause) => Diagnosis::new("damaged", cause, [Cure::Rejoin]).advise("if a majority of the members runs, move this member's directory away and start it again"),
+            )
+            .advise(
+                "stop and disable its service, because it joins again from an empty directory; then \
+                 delete its directory, or move it away if replicas are set aside in it",
+            ),
+            Self::Disk(error) => Diagnosis::new("disk", error.to_string(), [disk_cure(error).cure])
+                .advise(format!("{}, and try again", disk_cure(error).advice)),
+            Self::Damaged(cause) => Diagnosis::new("damaged", cause, [Cure::Rejoin]).advise(
+                "if a majority of the members runs, move this member's directory away and start it \
+                 again",
+            ),
             Self::Format(what) => Diagnosis::new(
                 "format",
                 format!("{what} has a format that this release does not know"),
                 [Cure::Upgrade { url: None }],
-            ).advise("upgrade this member"),
+            )
+            .advise("upgrade this member"),
             Self::StateAhead(write) => Diagnosis::new(
                 "state_ahead",
                 format!("the state machine has write {write}, but the log has not"),
                 [Cure::RepairDirectory, Cure::Rejoin],
-            ).advise("delete its data together with the directory"),
+            )
+            .advise("delete its data together with the directory"),
             Self::Restore(error) => Diagnosis::new(
                 "restore",
                 format!("the state machine cannot restore its state: {error}"),
                 [restore_cure(error).cure],
-            ).continue_with(format!("; {}", restore_cure(error).advice)),
-            Self::Panicked(message) => Diagnosis::new("panicked", format!("the member has panicked: {message}"), [Cure::FixProgram]),
+            )
+            .continue_with(format!("; {}", restore_cure(error).advice)),
+            Self::Panicked(message) => {
+                Diagnosis::new("panicked", format!("the member has panicked: {message}"), [Cure::FixProgram])
+            }
             Self::Start(cause) => Diagnosis::new("start", cause, [Cure::ProvideResource]),
             Self::NotEmpty => Diagnosis::new(
                 "not_empty",
                 "the directory has the data of a member",
                 [Cure::CorrectArguments],
-            ).advise("restore into an empty one"),
+            )
+            .advise("restore into an empty one"),
             Self::Backup(cause) => Diagnosis::new(
                 "backup",
                 format!("the backup cannot be used: {cause}"),
                 [Cure::CorrectArguments],
-            ).continue_with("; give all bytes of the backup, unchanged"),
+            )
+            .continue_with("; give all bytes of the backup, unchanged"),
             Self::Unrestored => Diagnosis::new(
                 "unrestored",
                 "a restore into this directory has failed or was interrupted",
                 [Cure::RestoreBackup, Cure::Rejoin],
-            ).advise("restore again, or delete the directory to start without the backup"),
+            )
+            .advise("restore again, or delete the directory to start without the backup"),
             Self::Clock => {
-                Diagnosis::new("clock", "this machine's clock is before 2025 or far ahead", [Cure::SetClock]).advise("set it, because new indexes and terms follow from it")
+                Diagnosis::new("clock", "this machine's clock is before 2025 or far ahead", [Cure::SetClock])
+                    .advise("set it, because new indexes and terms follow from it")
             }
             Self::Diverged(index) => Diagnosis::new(
                 "diverged",
                 format!(
-                    "the leader lacks entry {index}, which is committed here, so other members have lost acknowledged writes"
+                    "the leader lacks entry {index}, which is committed here, so other members have \
+                 lost acknowledged writes"
                 ),
                 [Cure::RecoverFromThisMember],
-            ).advise("keep this directory, which may have the only copy, and see `recover`"),
-            Self::Open(error) => Diagnosis::new("open", format!("the state machine cannot be opened: {error}"), [Cure::FixProgram, Cure::Rejoin]),
-            Self::WouldDeadlock => Diagnosis::new("would_deadlock", OWN_THREAD, [Cure::FixProgram]).advise("the call goes on, so wait on another thread"),
+            )
+            .advise("keep this directory, which may have the only copy, and see `recover`"),
+            Self::Open(error) => Diagnosis::new(
+                "open",
+                format!("the state machine cannot be opened: {error}"),
+                [Cure::FixProgram, Cure::Rejoin],
+            ),
+            Self::WouldDeadlock => Diagnosis::new("would_deadlock", OWN_THREAD, [Cure::FixProgram])
+                .advise("the call goes on, so wait on another thread"),
             Self::Elsewhere(url) => Diagnosis::new(
                 "elsewhere",
                 format!("this member runs at {url}, or has moved there"),
                 [Cure::StopMembers { urls: vec![url.clone()] }, Cure::CorrectArguments],
-            ).advise("a member runs once, and only from the directory that ran last, so stop it there before it moves, and \
-                 delete an old copy"),
+            )
+            .advise(
+                "a member runs once, and only from the directory that ran last, so stop it there \
+                 before it moves, and delete an old copy",
+            ),
             Self::Layout(cause) => Diagnosis::new("layout", cause, [Cure::CorrectArguments]),
             Self::AppVersion { needed, supported } => Diagnosis::new(
                 "app_version",
                 format!("the cluster has switched to version {needed} of the application"),
                 [Cure::UpgradeProgram],
-            ).continue_with(format!(", and this program supports only versions up to {supported}")).advise("run a later release of the program"),
+            )
+            .continue_with(format!(", and this program supports only versions up to {supported}"))
+            .advise("run a later release of the program"),
         }
     }
 }

@@ -34,7 +34,8 @@ pub(crate) const NO_CUT: &str = "This is no consistent cut across shards: the ba
 const CHUNK_BYTES_MAX: usize = 4 << 20;
 const CHUNK_BYTES_MIN: usize = 64 << 10;
 
-/// The pause between two requests for a shard that waits for the download of another. A member closes an operation after a minute without one.
+/// The pause between two requests for a shard that waits for the download of another. A member closes an operation after a minute
+/// without one.
 const KEEP_OPEN_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Dropping this value deletes the file, and frees the snapshots at the members.

@@ -13,7 +13,8 @@ use crate::survey::Survey;
 /// The pause between two questions about the progress.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The order is sent at most this many times while no move ends. Each time the member waits for `Config::replace_after`, and a large shard may need longer.
+/// The order is sent at most this many times while no move ends. Each time the member waits for `Config::replace_after`, and a
+/// large shard may need longer.
 const STALLS_MAX: usize = 3;
 
 /// `order` sends the removal and waits for its outcome. It is repeated if its member stops or gives up while replicas still move.

@@ -105,7 +105,8 @@ impl MoveObstacle {
                 [Cure::ReadLogs, Cure::RestartFailedShards, Cure::RepairDisk, Cure::RepairNetwork],
             )
             .advise(
-                "see the logs of the members with the moving shards, and check their disks and their network",
+                "see the logs of the members with the moving shards, and check their disks and \
+                 their network",
             ),
             Self::Impaired => Diagnosis::new(
                 "impaired",

@@ -2,9 +2,10 @@
 //!
 //! A new kind of problem needs:
 //!
-//! 1. A variant, and an arm in `diagnose` and in `severity`. `/status`, the metrics, the log and `raftring-ctl status` follow those.
-//! 2. Code that finds it. Without shards that is `Node::view`. With shards it is `shards/health/cluster_view.rs`, or `zones.rs` beside
-//!    it: of the nodes' problems only those of the root group reach the status.
+//! 1. A variant, and an arm in `diagnose` and in `severity`. `/status`, the metrics, the log and `raftring-ctl status` follow
+//!    those.
+//! 2. Code that finds it. Without shards that is `Node::view`. With shards it is `shards/health/cluster_view.rs`, or `zones.rs`
+//!    beside it: of the nodes' problems only those of the root group reach the status.
 //! 3. A sample in `error_samples.rs`, and an entry in `docs/troubleshooting.md`. The tests ask for both.
 //!
 //! `raftring-ctl` 0.5.0 ignores the severity. It prints a new kind as a note, and still counts the cluster as healthy.
@@ -159,106 +160,146 @@ impl Problem {
                 "broken_link",
                 format!("{one} and {other} both run, but connections between them fail"),
                 [Cure::RepairNetwork],
-            ).advise("check the network between them: its firewalls in both directions, and its MTU"),
+            )
+            .advise("check the network between them: its firewalls in both directions, and its MTU"),
             Self::SlowMember(url) => Diagnosis::new(
                 "slow_member",
                 format!("{url} waits far longer for its disk or its CPU than the other members"),
                 [Cure::RepairDisk, Cure::ProvideResource],
-            ).advise("check its disk and the load of its machine"),
+            )
+            .advise("check its disk and the load of its machine"),
             Self::HungDisk(url) => {
-                Diagnosis::new("hung_disk", format!("the disk of {url} hangs"), [Cure::RepairDisk]).advise("repair or replace it")
+                Diagnosis::new("hung_disk", format!("the disk of {url} hangs"), [Cure::RepairDisk])
+                    .advise("repair or replace it")
             }
             Self::HungStateMachine(url) => Diagnosis::new(
                 "hung_state_machine",
                 format!("a state machine at {url} hangs"),
                 [Cure::RestartMember { url: url.clone() }, Cure::FixProgram],
-            ).advise("restart that member, and find out what its state machine waits for"),
+            )
+            .advise("restart that member, and find out what its state machine waits for"),
             Self::FullDisk(url) => Diagnosis::new(
                 "full_disk",
                 format!("{url} takes no writes, because its disk is nearly full"),
                 [Cure::MakeRoom { url: Some(url.clone()) }],
-            ).advise("make room on it"),
+            )
+            .advise("make room on it"),
             Self::FillingDisk(url) => Diagnosis::new(
                 "filling_disk",
                 format!("the disk of {url} will soon be full"),
                 [Cure::MakeRoom { url: Some(url.clone()) }, Cure::AddMember],
-            ).advise("make room on it, or add a member to which its replicas can move"),
+            )
+            .advise("make room on it, or add a member to which its replicas can move"),
             Self::WrongClock(url) => Diagnosis::new(
                 "wrong_clock",
                 format!("the clock of {url} is far from the clocks of the majority"),
                 [Cure::SetClock],
-            ).advise("set it"),
+            )
+            .advise("set it"),
             Self::StalledMove(shard, url) => Diagnosis::new(
                 "stalled_move",
                 format!("the move of shard {shard} to {url} makes no progress"),
                 [Cure::ReadLogs, Cure::RepairNetwork],
-            ).advise("see the logs of that member and of the shard's leader, and check the network between them"),
+            )
+            .advise(
+                "see the logs of that member and of the shard's leader, and check the network \
+                 between them",
+            ),
             Self::MissingZone(url) => Diagnosis::new(
                 "missing_zone",
                 format!("{url} has no zone, so a shard may get two replicas in its real zone"),
                 [correct_zone()],
-            ).advise("restart it with its zone"),
+            )
+            .advise("restart it with its zone"),
             Self::SimilarZones(one, other) => Diagnosis::new(
                 "similar_zones",
                 format!("the zones {one} and {other} differ only in case, and count as two"),
                 [correct_zone()],
-            ).advise("restart the members that have the wrong name"),
+            )
+            .advise("restart the members that have the wrong name"),
             Self::ZoneHoldsShards(zone) => Diagnosis::new(
                 "zone_holds_shards",
                 format!("some shards would lose their majority with the zone {zone}"),
                 [Cure::AddMember, Cure::Wait],
-            ).advise("give the cluster at least three zones, and wait until it is balanced"),
+            )
+            .advise("give the cluster at least three zones, and wait until it is balanced"),
             Self::ZoneHoldsRootGroup(zone) => Diagnosis::new(
                 "zone_holds_root_group",
                 format!(
-                    "the zone {zone} has at least half of the members, so no replica could be repaired without it"
+                    "the zone {zone} has at least half of the members, so no replica could be repaired \
+                 without it"
                 ),
                 [Cure::AddMember],
-            ).advise("add members in other zones"),
+            )
+            .advise("add members in other zones"),
             Self::FailedReplica { shard, url, cause } => Diagnosis::new(
                 "failed_replica",
                 format!("the replica of shard {shard} at {url} has failed ({cause})"),
                 [Cure::RebuildReplica { shard: *shard, url: url.clone() }, Cure::FixProgram],
-            ).advise("rebuild it, or fix the cause and restart that member"),
+            )
+            .advise("rebuild it, or fix the cause and restart that member"),
             Self::FailedShard { shard, cause } => Diagnosis::new(
                 "failed_shard",
                 format!("shard {shard} has failed ({cause})"),
                 [Cure::FixProgram, Cure::RecoverShard { shard: Some(*shard) }, Cure::RestoreBackup],
-            ).advise("restart the members with a fixed program; if the files are damaged, recover the shard or restore a backup"),
+            )
+            .advise(
+                "restart the members with a fixed program; if the files are damaged, recover the \
+                 shard or restore a backup",
+            ),
             Self::FailedMove { shard, url, cause } => Diagnosis::new(
                 "failed_move",
                 format!("the move of shard {shard} to {url} has failed ({cause})"),
                 [Cure::FixRestore, Cure::RestartMember { url: url.clone() }],
-            ).advise("fix that cause and restart the member, which gets no replica of the shard until then"),
+            )
+            .advise(
+                "fix that cause and restart the member, which gets no replica of the shard until \
+                 then",
+            ),
             Self::DifferentReplica { shard: Some(shard), url, index } => Diagnosis::new(
                 "different_replica",
                 match index {
                     0 => format!(
-                        "the replica of shard {shard} at {url} counts as different, because another one was chosen"
+                        "the replica of shard {shard} at {url} counts as different, because another one was \
+                 chosen"
                     ),
                     _ => format!(
                         "the replica of shard {shard} at {url} differs from the others at index {index}"
                     ),
                 },
                 [Cure::FixProgram, Cure::RebuildReplica { shard: *shard, url: url.clone() }],
-            ).advise("make the state machine deterministic, and then copy the state again from the others"),
+            )
+            .advise(
+                "make the state machine deterministic, and then copy the state again from the \
+                 others",
+            ),
             Self::DifferentReplica { shard: None, url, index } => Diagnosis::new(
                 "different_replica",
                 format!("the state at {url} differs from the others at index {index}"),
                 [Cure::FixProgram, Cure::Rejoin],
-            ).advise("make the state machine deterministic, and then copy the state again from the others"),
+            )
+            .advise(
+                "make the state machine deterministic, and then copy the state again from the \
+                 others",
+            ),
             Self::NoReplicaToCopy { shard: Some(shard) } => Diagnosis::new(
                 "no_replica_to_copy",
                 format!(
-                    "shard {shard} is not repaired, because each of its replicas that run and keep up differs"
+                    "shard {shard} is not repaired, because each of its replicas that run and keep up \
+                 differs"
                 ),
                 [Cure::StartMembers, Cure::ChooseSource { shard: *shard }],
-            ).advise("start the members that are down, or choose the replica that is right"),
+            )
+            .advise("start the members that are down, or choose the replica that is right"),
             Self::NoReplicaToCopy { shard: None } => Diagnosis::new(
                 "no_replica_to_copy",
                 "no member can join, because the state differs at each voter that runs",
                 [Cure::StartMembers, Cure::ChooseDirectory],
-            ).advise("start the members that are down, or stop all and recover the data directory that is right"),
+            )
+            .advise(
+                "start the members that are down, or stop all and recover the data directory that \
+                 is right",
+            ),
         }
     }
 }

@@ -246,8 +246,8 @@ impl ReplicaRegistry {
             .store(time.saturating_sub(now.as_micros() as u64).max(1), Relaxed);
     }
 
-    /// The [time for the queries](crate::shards::health::cluster_clock) of a shard, in microseconds since 1970. Returns `None` until this member
-    /// has learned it.
+    /// The [time for the queries](crate::shards::health::cluster_clock) of a shard, in microseconds since 1970. Returns `None`
+    /// until this member has learned it.
     pub(super) fn query_time(&self, shard: u16, now: Duration) -> Option<u64> {
         let offset = self.clock_offsets[usize::from(shard)].load(Relaxed);
         (offset > 0).then(|| offset.saturating_add(now.as_micros() as u64))

@@ -1,7 +1,7 @@
 //! The two kinds of ids in a cluster with shards.
 //!
-//! Both are plain numbers in files, in messages and in a node, which does not know what kind of group it runs. All other code of the
-//! shards uses these types, so that one cannot be passed for the other.
+//! Both are plain numbers in files, in messages and in a node, which does not know what kind of group it runs. All other code of
+//! the shards uses these types, so that one cannot be passed for the other.
 
 use std::fmt;
 

@@ -70,8 +70,8 @@ pub(crate) struct MemberReport {
     /// The part of `room` that new replicas may take outside a repair. A member of release 0.4.0 sends none.
     #[prost(uint64, optional, tag = "15")]
     pub(crate) spare_room: Option<u64>,
-    /// The members whose reports the sender gets over a link that is not [unreliable](crate::shards::health::unreliable_links), in the
-    /// order of their ids. The list has the sender itself, unless it is of 0.4.0.
+    /// The members whose reports the sender gets over a link that is not [unreliable](crate::shards::health::unreliable_links), in
+    /// the order of their ids. The list has the sender itself, unless it is of 0.4.0.
     #[prost(fixed64, repeated, tag = "16")]
     pub(crate) heard: Vec<u64>,
     /// The sender's wall clock, in microseconds since 1970.

@@ -16,8 +16,9 @@ use crate::limits::ELECTION_TICKS;
 use crate::rules::Rule;
 use crate::wire::health::NodeHealth;
 
-/// How many ticks a preferred voter must keep up before it gets the leadership. A member in a crash loop keeps up for a moment after
-/// each start, and each of its crashes would then cost an election. The wait itself costs nothing, because the leader serves well.
+/// How many ticks a preferred voter must keep up before it gets the leadership. A member in a crash loop keeps up for a moment
+/// after each start, and each of its crashes would then cost an election. The wait itself costs nothing, because the leader serves
+/// well.
 const KEEP_UP_TICKS: u32 = 10 * ELECTION_TICKS as u32;
 
 /// The backoff resets after this many waits without a transfer. Until then the leadership may come back, as from a member that is

@@ -14,19 +14,20 @@
 //! | `Retirement` | is a replica that the planner has retired | [`placement`](super::placement) | none | awaits a response |
 //! | `Preference` | has a lower priority than another voter, or a later place in the table | [`failback`] | 100 ticks | awaits a response |
 //!
-//! Writes wait during a transfer, and raft-rs gives up on a dead target only after an election timeout. The three lowest causes have
-//! a leader that serves well, so they must not risk that: their transfer begins when its target has responded to a further
-//! heartbeat and [can lead](successors::can_lead), and never replaces a transfer that has begun, not even a lower one. For the higher
-//! causes, staying costs more than that risk.
+//! Writes wait during a transfer, and raft-rs gives up on a dead target only after an election timeout. The three lowest causes
+//! have a leader that serves well, so they must not risk that: their transfer begins when its target has responded to a further
+//! heartbeat and [can lead](successors::can_lead), and never replaces a transfer that has begun, not even a lower one. For the
+//! higher causes, staying costs more than that risk.
 //!
 //! A stuck leader comes first because no other transfer of it could end: the target must first get all entries. A forced
-//! transfer is one message, so it is never under way. If a target dies during a stop, `Node::publish` wishes for another one at once.
+//! transfer is one message, so it is never under way. If a target dies during a stop, `Node::publish` wishes for another one at
+//! once.
 //!
 //! A cause with a first wait may be wrong, so its wait doubles while its transfers follow each other closely ([`backoff`]).
 //!
-//! The former leader logs each transfer with its cause, at the level `info`. A leadership that moves without such a line has moved by
-//! an election: [`election_order`](super::election_order) decides which follower campaigns first after a leader's silence or exit, and
-//! [`placement`](super::placement) lets the preferred replica of a shard campaign after its start.
+//! The former leader logs each transfer with its cause, at the level `info`. A leadership that moves without such a line has moved
+//! by an election: [`election_order`](super::election_order) decides which follower campaigns first after a leader's silence or
+//! exit, and [`placement`](super::placement) lets the preferred replica of a shard campaign after its start.
 
 mod backoff;
 mod failback;

@@ -11,10 +11,11 @@
 //!
 //! # Who owns a submitted write
 //!
-//! The [`Submitter`](crate::group::submitter::Submitter) owns the write and the caller's `Reply` from `submit` until the answer. If it
-//! has no idle client, it first gets one from the root group. It then makes one attempt after another, until the outcome is certain,
-//! its time is over, or the member stops. Each attempt is a `write_once` with a `Reply` of its own. That `Reply` has one owner at a
-//! time. An owner that stops refuses the attempt if that has had no effect, and otherwise drops the `Reply`, which means `Unknown`.
+//! The [`Submitter`](crate::group::submitter::Submitter) owns the write and the caller's `Reply` from `submit` until the answer. If
+//! it has no idle client, it first gets one from the root group. It then makes one attempt after another, until the outcome is
+//! certain, its time is over, or the member stops. Each attempt is a `write_once` with a `Reply` of its own. That `Reply` has one
+//! owner at a time. An owner that stops refuses the attempt if that has had no effect, and otherwise drops the `Reply`, which means
+//! `Unknown`.
 //!
 //! | the attempt … | its owner | as |
 //! |---|---|---|

@@ -1,6 +1,6 @@
 //! Which way the calls of a shard take: to the replica at this member, or through the [`Relay`] to the shard's leader.
-//! With every shard on every member, only a replica that [differs](crate::shards::control::sources) relays. Just after a start, queries also wait
-//! here until their time is known.
+//! With every shard on every member, only a replica that [differs](crate::shards::control::sources) relays. Just after a start,
+//! queries also wait here until their time is known.
 //!
 //! The writes of a member to a shard must keep their order. So while the relay has writes, later writes join them there. And a
 //! retired replica may still have earlier writes, so the relay sends no write that could overtake one of those.

@@ -74,8 +74,8 @@ impl<S: Sharded> CallSender<S> {
 
     /// Begins a write or a query. `term` is the term of a `write_in`.
     ///
-    /// The id of a client is an index of the root group. An id that the root group has never given out is refused: a shard that later
-    /// forgot that client would also refuse all lower ids.
+    /// The id of a client is an index of the root group. An id that the root group has never given out is refused: a shard that
+    /// later forgot that client would also refuse all lower ids.
     pub(crate) fn call(
         &self,
         shard: u16,

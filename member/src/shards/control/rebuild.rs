@@ -1,7 +1,8 @@
 //! Decides whether a replica may be given up and copied again from the other replicas.
 //!
 //! A rebuild only retires the replica in the table, and the rest is an ordinary repair: the shard removes the replica, its member
-//! [keeps the directory](crate::shards::storage::set_aside), and the planner adds a replica. That one has a new id, and so cannot repeat a vote.
+//! [keeps the directory](crate::shards::storage::set_aside), and the planner adds a replica. That one has a new id, and so cannot
+//! repeat a vote.
 
 use super::context::{Context, Step};
 use super::recovery;

@@ -14,8 +14,8 @@
 //!    - B's coordinator creates the replica with an empty log (`create_replicas`, [`Table::first_base`]).
 //!    - The shard's leader adds the replica as a learner ([`placement`](crate::group::placement)), sends it a snapshot, and
 //!      promotes it when it has caught up. The shard now has one voter more than before.
-//! 2. **Retired.** The leader's [report](crate::shards::health::reporter) shows that the new replica votes and keeps up, and that a majority has
-//!    applied the promotion. The planner's `advance_move` then moves A's replica to [`Row::retired`].
+//! 2. **Retired.** The leader's [report](crate::shards::health::reporter) shows that the new replica votes and keeps up, and that a
+//!    majority has applied the promotion. The planner's `advance_move` then moves A's replica to [`Row::retired`].
 //!    - A's replica keeps running. It relays new calls, and gets up to five election timeouts to finish its open calls. If it
 //!      leads, it transfers the leadership.
 //!    - The shard's leader removes the replica from the membership.
@@ -100,9 +100,11 @@ pub(crate) struct Row {
     /// The shard's recoveries, the oldest first. A member that returns much later still finds the one that has
     /// retired its replica.
     pub(crate) recoveries: Vec<RecoveryRecord>,
-    /// The ids of the last replicas that a [rebuild](crate::shards::control::rebuild) has retired. Their members keep their directories.
+    /// The ids of the last replicas that a [rebuild](crate::shards::control::rebuild) has retired. Their members keep their
+    /// directories.
     pub(crate) rebuilt: Vec<ReplicaId>,
-    /// The listed replicas whose state [differs](crate::shards::control::sources). A planner of release 0.5.0 drops this field and the next one.
+    /// The listed replicas whose state [differs](crate::shards::control::sources). A planner of release 0.5.0 drops this field and
+    /// the next one.
     pub(crate) different: Vec<Difference>,
     /// The version of the table with the last verdict on the replicas, or 0.
     pub(crate) judged_at: u64,

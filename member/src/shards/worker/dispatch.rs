@@ -43,7 +43,8 @@ pub(crate) trait WorkerPorts<S: Sharded> {
     fn apply(&mut self, work: Drain<'_, (u16, Vec<Work<S>>)>);
     /// Queues a task for the thread of the own logs.
     fn submit(&mut self, task: LogTask);
-    /// Forgets the routes of a dropped replica, and lets its state machine finish. [`Signal::Closed`](crate::shards::router::Signal) follows.
+    /// Forgets the routes of a dropped replica, and lets its state machine finish.
+    /// [`Signal::Closed`](crate::shards::router::Signal) follows.
     fn close(&mut self, shard: u16);
 }
 
