@@ -126,6 +126,7 @@ pub(crate) fn problems() -> Vec<Problem> {
     vec![
         Problem::BrokenLink(text(), text()),
         Problem::SlowMember(text()),
+        Problem::LaggingMember(text()),
         Problem::HungDisk(text()),
         Problem::HungStateMachine(text()),
         Problem::FullDisk(text()),

@@ -84,7 +84,7 @@ pub(crate) enum Rule {
     SlowBatchIsNotResent,
     /// An append that is still on its way to a follower is not sent again.
     SlowAppendIsNotResent,
-    /// A leader whose state machine is far slower than another voter's transfers its leadership.
+    /// A leader that accepts no more writes, or provides no snapshot, transfers its leadership.
     StalledLeaderTransfers,
     /// A snapshot whose file is missing or damaged is taken again.
     LostSnapshotIsReplaced,
@@ -238,12 +238,22 @@ pub(crate) enum Rule {
     ImpairedMemberIsAvoided,
     /// A link that carries reports counts as broken if it loses large packets, or if one end cannot dial the other.
     UnreliableLinkIsBroken,
-    /// An impaired leader whose appends do not arrive gives up its leadership all the same.
+    /// An impaired leader whose appends do not arrive in time gives up its leadership all the same.
     StuckLeaderForcesTransfer,
     /// A state machine that applies nothing is named, and its backups are refused.
     HungStateIsNoticed,
-    /// A member with repeated long pauses counts as slow.
-    LongPausesAreRemembered,
+    /// A member that was late goes on reporting its delay for a while, and for longer each time.
+    LateMemberStaysSuspect,
+    /// A leader stays if its delay has come with the leadership.
+    InheritedDelayIsExcused,
+    /// A voter's distance from the others does not count against its higher priority.
+    PriorityOutranksDistance,
+    /// A member without shards counts a voter as unreachable if that answers the echoes of other voters, and not its own.
+    EchoFindsBrokenLink,
+    /// Followers ignore a leader that can send only a trickle, and elect another one.
+    TricklingLeaderIsIgnored,
+    /// A member that keeps shards under-replicated for long is named.
+    LaggingMemberIsNamed,
     /// A replica move that makes progress is not given up.
     ProgressExtendsMove,
     /// A replica move outlasts a brief stall of its target's disk.

@@ -13,9 +13,10 @@ simulate() {
 
 step_member_simulator() {
     local member=(--package raftring-member --lib -- --include-ignored)
-    simulate "simulator of members" RAFTRING_SIM_SEEDS=$((all ? 2000 : 500)) "${member[@]}" sim:: --skip sim::shards::
-    simulate "simulator of shards" RAFTRING_SIM_SEEDS=$((all ? 2000 : 100)) "${member[@]}" sim::shards:: --skip ::repairs::
+    simulate "simulator of members" RAFTRING_SIM_SEEDS=$((all ? 2000 : 500)) "${member[@]}" sim:: --skip sim::shards:: --skip ::late::
+    simulate "simulator of shards" RAFTRING_SIM_SEEDS=$((all ? 2000 : 100)) "${member[@]}" sim::shards:: --skip ::repairs:: --skip ::late::
     simulate "simulator of repairs" RAFTRING_SIM_SEEDS=$((all ? 2000 : 40)) "${member[@]}" sim::shards::repairs::
+    simulate "simulator of late members" RAFTRING_SIM_SEEDS=$((all ? 2000 : 20)) "${member[@]}" ::late::
 }
 
 step_simulations() {

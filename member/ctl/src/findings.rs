@@ -24,7 +24,14 @@ impl<'a> Findings<'a> {
         let reports = survey.members().into_iter().filter_map(|url| survey.find(url).ok());
         let findings =
             reports.flat_map(|(_, report)| &report.problems).filter(|it| it.kind != SHOWN_ELSEWHERE);
-        Self { survey, all: findings.map(|finding| (finding.message.as_str(), finding)).collect() }
+        let mut all = BTreeMap::from_iter(findings.map(|finding| (finding.message.as_str(), finding)));
+        // A member that knows more about a problem appends that to the reason.
+        let reasons = Vec::from_iter(all.values().map(|finding| finding.reason.as_str()));
+        let extends = |longer: &str, reason: &str| {
+            longer.strip_prefix(reason).is_some_and(|rest| rest.starts_with([',', ' ']))
+        };
+        all.retain(|_, finding| !reasons.iter().any(|longer| extends(longer, &finding.reason)));
+        Self { survey, all }
     }
 
     pub(crate) fn problems(&self) -> Vec<String> {

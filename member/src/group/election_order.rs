@@ -1,4 +1,5 @@
-//! Lets the voters with the highest [priority](crate::Config::leader_priority) campaign first when the leader fails.
+//! Lets the voters with the highest [priority](crate::Config::leader_priority) campaign first when the leader fails, and
+//! [suspect](super::delay) members last.
 //!
 //! Followers do not hear each other, so the leader's heartbeats name those voters. Any voter can still win the election.
 
@@ -20,13 +21,14 @@ pub(super) fn preferred(state: &RaftState) -> impl Iterator<Item = u64> {
     state.membership.voters().zip(0..u64::BITS).filter(move |(_, at)| bits >> at & 1 == 1).map(|(id, _)| id)
 }
 
-/// Moves a follower's random election timeout into the early or the late range, if the leader prefers some successors.
-pub(super) fn adjust_timeout(state: &mut RaftState) {
-    if preferred(state).next().is_none() {
+/// Moves a follower's random election timeout into the early or the late range, if the leader prefers some successors or
+/// this member is suspect.
+pub(super) fn adjust_timeout(state: &mut RaftState, is_suspect: bool) {
+    if preferred(state).next().is_none() && !is_suspect {
         return;
     }
     let is_preferred = preferred(state).any(|id| id == state.id());
-    let range = if is_preferred { EARLY_TIMEOUTS } else { LATE_TIMEOUTS };
+    let range = if is_preferred && !is_suspect { EARLY_TIMEOUTS } else { LATE_TIMEOUTS };
     let raft = &mut state.raft.raft;
     let timeout = raft.randomized_election_timeout();
     if !range.contains(&timeout) {
@@ -54,7 +56,7 @@ mod tests {
         state.peers.note_received(&from_raft_rs(heartbeat).expect("a valid message"), state.now);
         let adjusted = (ELECTION_TICKS..2 * ELECTION_TICKS).map(|timeout| {
             state.raft.raft.set_randomized_election_timeout(timeout);
-            adjust_timeout(&mut state);
+            adjust_timeout(&mut state, false);
             state.raft.raft.randomized_election_timeout()
         });
         Vec::from_iter(BTreeSet::from_iter(adjusted))

@@ -3,27 +3,39 @@
 use std::time::Duration;
 use std::{io, mem};
 
-use super::delay::{DelayMeter, Stalls};
+use super::delay::SharedMeter;
+use super::delay::unapplied::Unapplied;
 use super::disk_probes::DiskProbes;
 use super::raft_state::RaftState;
+use super::readiness::Readiness;
 use super::resource_limits::DiskTrouble;
 use super::warnings::Warning;
 use crate::Failure;
+use crate::error::lock;
 use crate::limits::{ELECTION_TICKS, RECENT_TICKS};
 use crate::rules::Rule;
-use crate::wire::health::{CAN_LOSE_VOTER, Impairment, LeaderFitness, NodeHealth, SHARD_IS_FULL};
+use crate::wire::health::{CAN_LOSE_VOTER, Delay, Impairment, LeaderFitness, NodeHealth, SHARD_IS_FULL};
 
 /// A voter counts toward a majority if its disk has the entries that were committed this many ticks ago.
 const PERSISTED_TICKS: usize = 5;
+
+struct Measured {
+    delay: Delay,
+    is_suspect: bool,
+    /// Without shards, the number of voters to which this member has a broken link.
+    cut_off: u8,
+}
 
 pub(super) struct NodeHealthTracker {
     disk: DiskProbes,
     /// True from the warning about a probe until that probe returns.
     has_warned_of_hang: bool,
-    /// Only a node with its own disk measures its delay.
-    delay: DelayMeter,
-    /// What the supervisor of a member with shards has last measured, and when that arrived.
-    member_impairment: Option<(Impairment, Duration)>,
+    meter: SharedMeter,
+    unapplied: Unapplied,
+    /// What the meter has said at the last tick.
+    measured: Measured,
+    /// The unreachable members that the supervisor of a member with shards has last counted, and when that count arrived.
+    counted: Option<(u8, Duration)>,
     /// The setting, or what the supervisor of a member with shards has last made of it.
     leader_priority: u8,
     has_tls: bool,
@@ -37,12 +49,14 @@ pub(super) struct NodeHealthTracker {
 }
 
 impl NodeHealthTracker {
-    pub(super) fn new(tick: Duration, has_tls: bool, leader_priority: u8) -> Self {
+    pub(super) fn new(tick: Duration, meter: SharedMeter, has_tls: bool, leader_priority: u8) -> Self {
         Self {
             disk: DiskProbes::new(tick),
             has_warned_of_hang: false,
-            delay: DelayMeter::new(tick * ELECTION_TICKS as u32),
-            member_impairment: None,
+            meter,
+            unapplied: Unapplied::default(),
+            measured: Measured { delay: Delay::default(), is_suspect: false, cut_off: 0 },
+            counted: None,
             leader_priority,
             has_tls,
             is_isolated: true,
@@ -51,9 +65,40 @@ impl NodeHealthTracker {
         }
     }
 
+    pub(super) const fn meter(&self) -> &SharedMeter {
+        &self.meter
+    }
+
+    /// The node calls this at the end of each turn.
+    pub(super) fn note_commit(&mut self, state: &RaftState) {
+        self.unapplied.note_commit(state);
+    }
+
+    /// Finds the delay of this member as the leader of this group.
+    pub(super) fn measure(&mut self, state: &RaftState, readiness: Readiness, is_restoring: bool) {
+        let mut meter = lock(&self.meter);
+        if is_restoring {
+            self.unapplied.clear();
+        }
+        let age = self.unapplied.tick(state, readiness == Readiness::CaughtUp, &mut meter);
+        let others = state.membership.voters().filter(|id| *id != state.id());
+        let delay = meter.delay_with(others.map(|id| state.membership.home_of(id)));
+        let counts_links = self.counted.is_none() && Rule::EchoFindsBrokenLink.holds();
+        let cut_off =
+            if counts_links { meter.cut_off_members(state.tick * ELECTION_TICKS as u32).count() } else { 0 };
+        self.measured = Measured {
+            delay: Delay { excess: delay.excess.max(age), ..delay }.rounded(),
+            is_suspect: meter.is_suspect(),
+            cut_off: cut_off as u8,
+        };
+    }
+
+    pub(super) const fn is_suspect(&self) -> bool {
+        self.measured.is_suspect
+    }
+
     /// For a node with its own disk, whose log has `written` bytes so far. Returns true if a probe of the disk must begin.
-    pub(super) fn tick_disk(&mut self, state: &RaftState, written: u64, syncs: Stalls) -> bool {
-        self.delay.tick(syncs, state.now.elapsed);
+    pub(super) fn tick_disk(&mut self, state: &RaftState, written: u64) -> bool {
         let must_probe = self.disk.tick(state.now.elapsed, written);
         if self.disk.hangs(state.now.elapsed) {
             state.warn(Warning::DiskHangs, || {
@@ -76,7 +121,7 @@ impl NodeHealthTracker {
 
     pub(super) fn note_probe(&mut self, state: &RaftState, outcome: io::Result<()>) {
         let took = self.disk.finish(state.now.elapsed, outcome.is_ok());
-        self.delay.note_stall(took);
+        lock(&self.meter).note_sync(took);
         if mem::take(&mut self.has_warned_of_hang) && outcome.is_ok() {
             state.warn(Warning::DiskIsBack, || format!("the disk responds again, after {took:.1?}"));
         }
@@ -88,29 +133,24 @@ impl NodeHealthTracker {
     }
 
     pub(super) const fn note_fitness(&mut self, fitness: LeaderFitness, now: Duration) {
-        self.member_impairment = Some((fitness.impairment, now));
+        self.counted = Some((fitness.unreachable, now));
         self.leader_priority = fitness.leader_priority;
     }
 
     fn impairment(&self, state: &RaftState) -> Impairment {
-        let delay = self.delay.delay();
+        let unreachable = match self.counted {
+            None => self.measured.cut_off,
+            // A supervisor that hangs sends no reports, so no other member hears this one.
+            Some((_, time)) if state.now.elapsed > time + state.tick * ELECTION_TICKS as u32 => u8::MAX,
+            Some((count, _)) => count,
+        };
         let is_different =
             state.progress.checks.difference().is_some() && Rule::DifferentReplicaYields.holds();
-        let Some((member, measured_at)) = self.member_impairment else {
-            return Impairment { unreachable: 0, is_different, delay };
-        };
-        // A supervisor that hangs sends no reports, so no other member hears this one.
-        let hangs = state.now.elapsed > measured_at + state.tick * ELECTION_TICKS as u32;
-        Impairment {
-            unreachable: if hangs { u8::MAX } else { member.unreachable },
-            is_different,
-            delay: delay.max(member.delay),
-        }
+        Impairment { unreachable, is_different, delay: self.measured.delay }
     }
 
-    /// The raft thread was blocked for this time after this tick, or its process was paused.
-    pub(super) fn note_pause(&mut self, ticks: u64, pause: Duration) {
-        self.delay.note_pause(pause);
+    /// The raft thread was blocked after this tick, or its process was paused.
+    pub(super) const fn note_pause(&mut self, ticks: u64) {
         self.stale_until = ticks + RECENT_TICKS as u64 + 1;
         self.can_lose_voter = false;
     }
@@ -221,12 +261,13 @@ pub(super) fn has_leader(state: &RaftState) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::group::delay::DelayMeter;
 
     #[test]
     fn a_voter_can_be_lost_while_all_three_are_healthy_and_the_leader_was_not_paused() {
         let mut state = RaftState::leader();
         let good = NodeHealth::good();
-        let mut health_tracker = NodeHealthTracker::new(state.tick, false, 0);
+        let mut health_tracker = NodeHealthTracker::new(state.tick, DelayMeter::shared(state.tick), false, 0);
         assert!(
             health_tracker.health(&state, false, false).is_isolated,
             "it has not checked its connections yet"
@@ -245,7 +286,7 @@ mod tests {
                 (can_lose_voter, has_quorum)
             );
         }
-        health_tracker.note_pause(state.ticks, state.tick);
+        health_tracker.note_pause(state.ticks);
         health_tracker.review(&state, good);
         assert!(!health_tracker.can_lose_voter());
     }

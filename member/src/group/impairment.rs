@@ -1,61 +1,46 @@
-//! Compares how impaired members are: how slow, how many other members they do not reach, and whether their state differs.
+//! Compares how well the voters of a group would lead: by the members that they do not reach, by whether their state differs, and by
+//! their [delay](super::delay).
 //!
 //! Each member reports its [`Impairment`] in its heartbeat responses. The leader [yields](super::leadership) by these reports.
 
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use super::problem::Problem;
+use super::delay::is_far_longer;
 use super::raft_state::RaftState;
 use crate::rules::Rule;
-use crate::wire::health::Impairment;
+use crate::wire::health::{Impairment, NodeHealth};
 
-/// A member is slow if its delay is at least this, and at least `SLOW_FACTOR` times that of another member.
-const SLOW_DELAY_MIN: Duration = Duration::from_millis(100);
-const SLOW_FACTOR: u32 = 4;
-
-fn is_far_longer(delay: Duration, other: Duration) -> bool {
-    delay >= SLOW_DELAY_MIN.max(other.saturating_mul(SLOW_FACTOR))
+/// True if both members report their impairment, and the first one has more faults. A broken link counts before a different
+/// state, because it fails calls.
+pub(super) fn has_more_faults(one: NodeHealth, other: NodeHealth) -> bool {
+    let faults = |it: Impairment| (it.unreachable, it.is_different);
+    one.impairment.zip(other.impairment).is_some_and(|(one, other)| faults(one) > faults(other))
 }
 
-impl Impairment {
-    /// A broken link counts first, because it fails calls. A different state comes next, and a delay last.
-    pub(super) fn is_worse_than(self, other: Self) -> bool {
-        let [own_faults, other_faults] = [self, other].map(|it| (it.unreachable, it.is_different));
-        own_faults > other_faults || own_faults == other_faults && is_far_longer(self.delay, other.delay)
-    }
+/// The delays by which two members are compared. A distance is no fault, so it does not count against a higher priority.
+fn delays(one: NodeHealth, other: NodeHealth) -> Option<[Duration; 2]> {
+    let delays = [one.impairment?.delay, other.impairment?.delay];
+    let is_preferred = one.leader_priority > other.leader_priority && Rule::PriorityOutranksDistance.holds();
+    let counts_distance = !is_preferred && delays.iter().all(|delay| delay.distance.is_some());
+    Some(delays.map(|delay| if counts_distance { delay.total() } else { delay.excess }))
 }
 
-/// The impairment that another member has reported. Release 0.4.0 reports none.
-pub(super) fn of(state: &RaftState, id: u64) -> Option<Impairment> {
-    state.peers.health(id).impairment
+/// True if the second member would clearly lead better than the first one.
+pub(super) fn is_worse(one: NodeHealth, other: NodeHealth) -> bool {
+    is_worse_if(one, other, is_far_longer)
 }
 
-/// True if the leadership should not return to this preferred replica. Half the delay at which a leader yields is enough for
-/// that, so the leadership does not flap when the delay is near the limit.
-pub(super) fn bars_return(state: &RaftState, own: Option<Impairment>, id: u64) -> bool {
-    let Some((own, other)) = own.zip(of(state, id)) else { return false };
-    Impairment { delay: other.delay * 2, ..other }.is_worse_than(own)
+fn is_worse_if(one: NodeHealth, other: NodeHealth, is_longer: impl Fn(Duration, Duration) -> bool) -> bool {
+    let is_slower = delays(one, other).is_some_and(|[delay, other]| is_longer(delay, other));
+    has_more_faults(one, other) || is_slower && !has_more_faults(other, one)
+}
+
+/// True if the leadership should not return to this preferred voter. Four fifths of the delay at which a leader yields are enough
+/// for that, so the leadership does not flap when the delay is near the limit.
+pub(super) fn bars_return(state: &RaftState, own: NodeHealth, id: u64) -> bool {
+    is_worse_if(state.peers.health(id), own, |delay, own| is_far_longer(delay * 5 / 4, own))
         && Rule::ImpairedMemberStaysFollower.holds()
-}
-
-/// The members whose delay is far above the median of the other members.
-pub(crate) fn slow_among<Id>(mut delays: Vec<(Id, Duration)>) -> Vec<Id> {
-    delays.sort_by_key(|(_, delay)| *delay);
-    let Some(&(_, median)) = delays.get(delays.len().saturating_sub(2) / 2) else { return Vec::new() };
-    delays.into_iter().filter(|(_, delay)| is_far_longer(*delay, median)).map(|(id, _)| id).collect()
-}
-
-/// At the leader, the slow ones of the members that respond.
-pub(super) fn slow_members(state: &RaftState, own: Option<Impairment>) -> Vec<Problem> {
-    let others = state.peers.others().filter(|id| state.peers.responds(*id));
-    let reported = others.map(|id| (id, of(state, id))).chain([(state.id(), own)]);
-    let delays = reported.filter_map(|(id, impairment)| Some((id, impairment?.delay)));
-    if !state.is_leader() || delays.clone().all(|(_, delay)| delay < SLOW_DELAY_MIN) {
-        return Vec::new();
-    }
-    let slow = slow_among(delays.collect());
-    slow.into_iter().map(|id| Problem::SlowMember(state.membership.url_of(id).to_owned())).collect()
 }
 
 /// The first of these members than which no later one is clearly better. The members with a higher priority come first.
@@ -65,39 +50,49 @@ pub(super) fn least_impaired(state: &RaftState, members: impl Iterator<Item = u6
     members.into_iter().reduce(|best, id| if is_more_impaired(state, best, id) { id } else { best })
 }
 
-/// True if both members report their impairment, and the first one is clearly worse.
+/// [`is_worse`] for two other members.
 pub(super) fn is_more_impaired(state: &RaftState, id: u64, other: u64) -> bool {
-    of(state, id).zip(of(state, other)).is_some_and(|(it, other)| it.is_worse_than(other))
+    is_worse(state.peers.health(id), state.peers.health(other))
 }
 
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
-    use crate::wire::health::NodeHealth;
+    use crate::wire::health::Delay;
 
-    pub(in crate::group) const fn impairment(unreachable: u8, delay_ms: u64) -> Option<Impairment> {
-        Some(Impairment { unreachable, is_different: false, delay: Duration::from_millis(delay_ms) })
+    pub(in crate::group) const fn impairment(unreachable: u8, excess_ms: u64) -> Option<Impairment> {
+        let delay = Delay { excess: Duration::from_millis(excess_ms), distance: Some(Duration::ZERO) };
+        Some(Impairment { unreachable, is_different: false, delay })
     }
 
-    fn hear(state: &mut RaftState, second: Option<Impairment>, third: Option<Impairment>) {
-        state.hear(2, NodeHealth { impairment: second, ..NodeHealth::good() });
-        state.hear(3, NodeHealth { impairment: third, ..NodeHealth::good() });
+    fn member(excess_ms: u64, distance_ms: Option<u64>, leader_priority: u8) -> NodeHealth {
+        let delay = Delay {
+            excess: Duration::from_millis(excess_ms),
+            distance: distance_ms.map(Duration::from_millis),
+        };
+        NodeHealth {
+            impairment: Some(Impairment { delay, ..Impairment::default() }),
+            leader_priority,
+            ..NodeHealth::good()
+        }
     }
 
     #[test]
     fn the_leadership_does_not_return_to_a_member_near_the_limit() {
         let mut state = RaftState::leader();
-        hear(&mut state, impairment(0, 60), impairment(0, 40));
-        assert!(bars_return(&state, impairment(0, 10), 2));
-        assert!(!bars_return(&state, impairment(0, 10), 3));
+        let own = member(10, Some(0), 0);
+        state.hear(2, member(40, Some(0), 0));
+        state.hear(3, member(30, Some(0), 0));
+        assert!(!is_worse(state.peers.health(2), own));
+        assert_eq!([2, 3].map(|id| bars_return(&state, own, id)), [true, false]);
     }
 
     #[test]
-    fn only_a_member_that_is_slower_than_most_others_is_named() {
-        let mut state = RaftState::leader();
-        hear(&mut state, impairment(0, 400), impairment(0, 10));
-        assert_eq!(slow_members(&state, impairment(0, 20)), [Problem::SlowMember("http://m2:1".to_owned())]);
-        hear(&mut state, impairment(0, 400), impairment(0, 300));
-        assert_eq!(slow_members(&state, impairment(0, 200)), []);
+    fn a_distance_counts_only_if_both_know_theirs_and_no_priority_outranks_it() {
+        let near = member(0, Some(10), 0);
+        assert!(is_worse(member(0, Some(150), 0), near));
+        assert!(!is_worse(member(0, Some(150), 1), near));
+        assert!(is_worse(member(50, Some(150), 1), near));
+        assert!(!is_worse(member(0, Some(150), 0), member(10, None, 0)));
     }
 }

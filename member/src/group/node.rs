@@ -33,7 +33,7 @@ use super::clock::Clock;
 use super::conf_change_requests::ConfChangeRequests;
 use super::election_order;
 use super::health::{self, NodeHealthTracker};
-use super::leadership::Leadership;
+use super::leadership::{Followers, Leadership};
 use super::placement::Placement;
 use super::ports::{Driver, Input, Ports};
 use super::raft_state::{RaftState, StartLog};
@@ -43,6 +43,7 @@ use super::state_watch::StateWatch;
 use super::stop::Stop;
 use super::time::Now;
 use super::timeouts::Timeouts;
+use super::trickle::Trickle;
 use super::url_changes::{self, Arrivals};
 use super::waits::Waits;
 use super::warnings::Warning;
@@ -60,6 +61,8 @@ use crate::{Config, Failure, Refusal, StateMachine};
 pub(crate) struct Node<S: StateMachine> {
     state: RaftState,
     identity: Identity,
+    /// True for the root group and the shards of a member with shards.
+    has_shards: bool,
     driver: Box<dyn Driver<S>>,
     /// The work that the driver gets next, for the applier. The list is empty between two turns.
     work: Vec<Work<S>>,
@@ -91,6 +94,7 @@ pub(crate) struct Node<S: StateMachine> {
     placement: Placement,
     health_tracker: NodeHealthTracker,
     leadership: Leadership,
+    trickle: Trickle,
     state_watch: StateWatch,
     readiness: ReadinessTracker,
     failover: Failover,
@@ -126,6 +130,7 @@ impl<S: StateMachine> Node<S> {
             // A shard shares its raft thread with other shards, so it never fsyncs there, not even a single entry.
             saves: if identity.shard.is_some() { Saves::always_async() } else { Saves::new() },
             identity,
+            has_shards: config.shards > 0,
             driver: ports.driver,
             work: Vec::new(),
             conf_changes: ConfChangeRequests::default(),
@@ -141,10 +146,12 @@ impl<S: StateMachine> Node<S> {
             placement: Placement::new(hard_state.term),
             health_tracker: NodeHealthTracker::new(
                 config.tick(),
+                ports.meter,
                 config.tls.is_some(),
                 config.leader_priority,
             ),
             leadership: Leadership::default(),
+            trickle: Trickle::default(),
             state_watch: StateWatch::default(),
             readiness: ReadinessTracker::default(),
             failover: Failover::default(),
@@ -186,7 +193,7 @@ impl<S: StateMachine> Node<S> {
     /// Handles messages and inputs, and everything that follows from them. After an error the node must be dropped.
     pub(crate) fn turn(&mut self, mut mail: Mail<Input<S>>, now: Now) -> Result<(), Failure> {
         if now.elapsed > self.next_tick() + self.state.tick * RECENT_TICKS as u32 {
-            self.health_tracker.note_pause(self.state.ticks, now.elapsed - self.next_tick());
+            self.health_tracker.note_pause(self.state.ticks);
         }
         self.timeouts.note_turn(now.elapsed, self.next_tick());
         self.state.now = now;
@@ -201,8 +208,10 @@ impl<S: StateMachine> Node<S> {
         for input in mail.tasks {
             self.handle(input)?;
         }
+        let late_by = now.elapsed.saturating_sub(self.next_tick());
         let has_ticked = self.ticker.take_tick(now.elapsed);
         if has_ticked {
+            self.update_meter(late_by);
             self.tick()?;
         }
         if mail.closed {
@@ -220,6 +229,7 @@ impl<S: StateMachine> Node<S> {
         let cached_bytes_max = self.state.limits.bytes.cached;
         self.state.raft.mut_store().entries.evict(applied, cached_bytes_max);
         self.fetch_entries(has_ticked);
+        self.health_tracker.note_commit(&self.state);
         self.state.assert_indexes();
         assert!(self.work.is_empty(), "a turn ends with work that the driver has not got");
         Ok(())
@@ -329,7 +339,7 @@ impl<S: StateMachine> Node<S> {
 
     fn tick(&mut self) -> Result<(), Failure> {
         self.review_marks()?;
-        election_order::adjust_timeout(&mut self.state);
+        election_order::adjust_timeout(&mut self.state, self.health_tracker.is_suspect());
         self.failover.before_tick(&mut self.state.raft);
         raft_rs::tick(self)?;
         self.state.ticks += 1;
@@ -347,7 +357,8 @@ impl<S: StateMachine> Node<S> {
 
         let hang_ticks = self.snapshots.checkpoints().hang_ticks(&self.state);
         let own = self.health();
-        let step = self.leadership.tick(&self.state, own, hang_ticks, self.placement.target(&self.state));
+        let followers = Followers { hang_ticks, await_snapshot: self.has_snapshot_to_send() };
+        let step = self.leadership.tick(&self.state, own, followers, self.placement.target(&self.state));
         self.move_leadership(step);
         if !self.placement.has_lost_voter(&self.state) {
             self.act(changes::next_change(&self.state, own));
@@ -376,9 +387,21 @@ impl<S: StateMachine> Node<S> {
         check_app_version(self.state.membership.app_version, self.state.app_version)
     }
 
+    /// A member's own group tells the meter whom to measure, and how late its thread is. A shard ticks with its worker.
+    fn update_meter(&self, late_by: Duration) {
+        if self.identity.shard.is_none() {
+            let mut meter = lock(self.health_tracker.meter());
+            meter.set_members(self.identity.id, self.writes.start(), &self.state.membership);
+            meter.note_late_turn(late_by);
+        }
+    }
+
     fn tick_health(&mut self) {
+        self.health_tracker.measure(&self.state, self.readiness.readiness(), self.snapshots.is_restoring());
+        let silence = |id| lock(self.health_tracker.meter()).silence_of(self.state.membership.home_of(id));
+        self.trickle.tick(self.state.tick, silence);
         if let Some(disk) = self.driver.own_disk()
-            && self.health_tracker.tick_disk(&self.state, disk.usage().written, disk.take_syncs())
+            && self.health_tracker.tick_disk(&self.state, disk.usage().written)
         {
             disk.begin_probe();
         }

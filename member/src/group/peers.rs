@@ -143,6 +143,11 @@ impl Peers {
         id == self.own || self.contact(id).unreported_ticks.is_some_and(|ticks| ticks <= RECENT_TICKS)
     }
 
+    /// Like [`Self::has_reported`], for a member that is late itself, or whose links are.
+    pub(super) fn runs(&self, id: u64) -> bool {
+        self.contact(id).unreported_ticks.is_some_and(|ticks| ticks <= ELECTION_TICKS)
+    }
+
     /// Records a message. Returns true for a heartbeat, and for a heartbeat response that the sender's raft thread has made.
     pub(super) fn note_received(&mut self, message: &Message, now: Now) -> bool {
         let Some(contact) = self.contacts.get_mut(&message.from()) else { return false };
@@ -173,7 +178,7 @@ impl Peers {
                 Some(health) if health.is_repeated => return false,
                 health => {
                     contact.reporting = health.map_or(Reporting::NotReported, Reporting::Reported);
-                    contact.clock = Reading::new(health.unwrap_or_default().clock, now);
+                    contact.clock.follow(Reading::new(health.unwrap_or_default().clock, now));
                 }
             },
             _ => return false,

@@ -10,7 +10,7 @@ use raft::eraftpb::Message;
 use raftring::metrics::MemberMetrics;
 
 use super::conf_change_requests::ConfChangeRequest;
-use super::delay::Stalls;
+use super::delay::SharedMeter;
 use super::log::Log;
 use super::placement::Target;
 use super::reads::Reader;
@@ -99,8 +99,6 @@ pub(crate) trait Driver<S: StateMachine> {
 /// adds up the logs, and the thread of the own logs checks snapshot files and cancels backups.
 pub(crate) trait OwnDisk {
     fn usage(&self) -> Usage;
-    /// The durations of the log's writes since the last call, each with its fsync.
-    fn take_syncs(&mut self) -> Stalls;
     /// Checks in the background whether the disk works. An [`Input::Store`] follows.
     fn begin_probe(&mut self);
     fn has_snapshot(&self, index: u64) -> io::Result<bool>;
@@ -116,6 +114,7 @@ pub(crate) struct Ports<S: StateMachine> {
     /// applier's queue open.
     pub(crate) shared_reads: Arc<Mutex<SharedReads<S>>>,
     pub(crate) progress: Arc<Progress>,
+    pub(crate) meter: SharedMeter,
     /// The size of the volume with the data directory.
     pub(crate) volume_bytes: u64,
 }

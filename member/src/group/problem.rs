@@ -10,10 +10,12 @@
 //!
 //! `raftring-ctl` 0.5.0 ignores the severity. It prints a new kind as a note, and still counts the cluster as healthy.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use super::delay::blame::Part;
 use crate::Cure;
 use crate::diagnosis::Diagnosis;
 
@@ -29,8 +31,8 @@ pub enum Problem {
     /// The members at these URLs run, but one does not hear the other, cannot dial it, or loses its large packets. Both
     /// transfer their leaderships to members that reach more of the cluster.
     BrokenLink(String, String),
-    /// The fsyncs or the pauses of the member at this URL take far longer than those of the others. It transfers its
-    /// leaderships to faster members.
+    /// Writes would wait far longer for the member at this URL than for the others: for its network, its disk, its CPU or its
+    /// state machine. [`Status::describe`](crate::Status::describe) says which. It transfers its leaderships to faster members.
     SlowMember(String),
     /// The journal of the member at this URL has finished no fsync for an election timeout.
     HungDisk(String),
@@ -99,6 +101,39 @@ pub enum Problem {
         /// The number of the shard, or `None` without shards.
         shard: Option<u16>,
     },
+    /// The member at this URL runs, and has kept shards under-replicated for 30 election timeouts, because its replicas lag.
+    LaggingMember(String),
+}
+
+/// What a member knows about a problem beyond its variant.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub(crate) enum Detail {
+    /// What a slow member waits for.
+    Late(Part),
+    /// Why the last dial of this member over a broken link has failed.
+    Dial { from: String, error: String },
+}
+
+pub(crate) type Details = BTreeMap<Problem, Detail>;
+
+#[derive(Clone, Default)]
+pub(crate) struct Problems {
+    pub(crate) list: Vec<Problem>,
+    pub(crate) details: Details,
+}
+
+impl Problems {
+    pub(crate) fn add_slow_member(&mut self, url: &str, part: Option<Part>) {
+        let problem = Problem::SlowMember(url.to_owned());
+        self.details.extend(part.map(|part| (problem.clone(), Detail::Late(part))));
+        self.list.push(problem);
+    }
+
+    pub(crate) fn add_broken_link(&mut self, mut urls: [&str; 2]) {
+        urls.sort_unstable();
+        let [one, other] = urls.map(str::to_owned);
+        self.list.push(Problem::BrokenLink(one, other));
+    }
 }
 
 /// How `raftring-ctl status` counts a problem.
@@ -135,6 +170,7 @@ impl Problem {
         match self {
             Self::BrokenLink(..)
             | Self::SlowMember(_)
+            | Self::LaggingMember(_)
             | Self::HungDisk(_)
             | Self::HungStateMachine(_)
             | Self::FullDisk(_)
@@ -153,6 +189,40 @@ impl Problem {
         }
     }
 
+    /// The diagnosis with what the member has found out beyond this variant. The reason only grows at its end.
+    pub(crate) fn diagnose_with(&self, details: &Details) -> Diagnosis {
+        let mut general = self.diagnose();
+        match details.get(self) {
+            None => general,
+            Some(Detail::Dial { from, error }) => {
+                general.reason = format!("{} (the last dial by {from}: {error})", general.reason);
+                general
+            }
+            Some(Detail::Late(part)) => {
+                let (name, cure, advice) = match part {
+                    Part::Network => (
+                        "network",
+                        Cure::RepairNetwork,
+                        "check the delay, the losses and the bandwidth of its links",
+                    ),
+                    Part::Disk => ("disk", Cure::RepairDisk, "check its disk, and what else writes to that"),
+                    Part::Cpu => (
+                        "CPU",
+                        Cure::ProvideResource,
+                        "check its CPU limit, the load of its machine, and swapping",
+                    ),
+                    Part::StateMachine => (
+                        "state machine",
+                        Cure::FixProgram,
+                        "find out what its writes, reads or snapshots wait for",
+                    ),
+                };
+                Diagnosis::new(general.kind, format!("{}, because of its {name}", general.reason), [cure])
+                    .advise(advice)
+            }
+        }
+    }
+
     fn diagnose(&self) -> Diagnosis {
         let correct_zone = || Cure::CorrectSetting { setting: "zone".to_owned() };
         match self {
@@ -164,10 +234,16 @@ impl Problem {
             .advise("check the network between them: its firewalls in both directions, and its MTU"),
             Self::SlowMember(url) => Diagnosis::new(
                 "slow_member",
-                format!("{url} waits far longer for its disk or its CPU than the other members"),
-                [Cure::RepairDisk, Cure::ProvideResource],
+                format!("{url} would delay writes far longer than the other members"),
+                [Cure::RepairDisk, Cure::ProvideResource, Cure::RepairNetwork, Cure::FixProgram],
             )
-            .advise("check its disk and the load of its machine"),
+            .advise("check its disk, its CPU, its network and its state machine"),
+            Self::LaggingMember(url) => Diagnosis::new(
+                "lagging_member",
+                format!("{url} runs, but its replicas have lagged for long"),
+                [Cure::Wait, Cure::ReadLogs, Cure::SlowDown],
+            )
+            .advise("wait if it catches up after a start, and otherwise see its log, or write less"),
             Self::HungDisk(url) => {
                 Diagnosis::new("hung_disk", format!("the disk of {url} hangs"), [Cure::RepairDisk])
                     .advise("repair or replace it")

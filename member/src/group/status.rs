@@ -1,5 +1,6 @@
 //! What a member reports about itself and its cluster.
 
+use super::problem::Details;
 use super::problem::Problem;
 use super::view::{Peer, ShardHealth, View};
 use crate::wire::membership::MemberInfo;
@@ -56,14 +57,16 @@ pub struct Status {
     /// At the leader, the other members, sorted by URL. Empty at other members.
     pub peers: Vec<Peer>,
     /// What is wrong although the members run, sorted. With shards, a member lists the problems of all members that it hears.
-    /// Without shards, a member lists only that its own state machine hangs or differs, and the leader also lists
-    /// [slow members](Problem::SlowMember).
+    /// Without shards, a member lists the [slow members](Problem::SlowMember), its own broken links, and that its own state machine
+    /// hangs or differs.
     #[cfg_attr(feature = "serde", serde(skip_serializing_if = "Vec::is_empty"))]
     pub problems: Vec<Problem>,
     /// The health of the shards. Only [`Shards::status`](crate::Shards::status) has it, and the leader, the term and the indexes
     /// are then those of the root group.
     #[cfg_attr(feature = "serde", serde(skip_serializing_if = "Option::is_none"))]
     pub shards: Option<ShardHealth>,
+    #[cfg_attr(feature = "serde", serde(skip))]
+    pub(crate) details: Details,
 }
 
 impl Status {
@@ -99,8 +102,16 @@ impl Status {
             is_app_version_held: view.membership.is_app_version_held,
             peers: view.peers,
             problems: view.problems,
+            details: view.details,
             shards: view.shards.as_deref().cloned(),
         }
+    }
+
+    /// The message for one of the [`problems`](Self::problems), with what else this member knows: the part of a slow member that is
+    /// late, and the last dial error of a broken link that ends here.
+    #[must_use]
+    pub fn describe(&self, problem: &Problem) -> String {
+        problem.diagnose_with(&self.details).to_string()
     }
 
     /// True if the leader, its term, the members or the version differ.
@@ -112,6 +123,7 @@ impl Status {
             can_lose_voter: false,
             peers: Vec::new(),
             problems: Vec::new(),
+            details: Details::new(),
             shards: None,
             ..status.clone()
         };

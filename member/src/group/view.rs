@@ -8,6 +8,7 @@ use raft::StateRole;
 use super::catch_up::CatchUp;
 use super::obstacle::MoveObstacle;
 use super::peers::{Contact, Reporting};
+use super::problem::Details;
 use super::problem::Problem;
 use super::raft_state::RaftState;
 use super::readiness::{PATIENCE_TICKS, Readiness, Unready};
@@ -126,6 +127,7 @@ pub(crate) struct View {
     /// In the root group of a cluster with shards, why the replicas of the shards are not ready.
     pub(crate) unready_shards: Option<Unready>,
     pub(crate) problems: Vec<Problem>,
+    pub(crate) details: Details,
     /// The term and the index of the last entry that survives a crash.
     pub(crate) last_durable_entry: (u64, u64),
     /// At the leader of a shard, the clock with which it stamps writes.

@@ -11,13 +11,13 @@ pub(super) enum Cause {
     Operator,
     /// Another voter is clearly less impaired.
     Impairment,
-    /// The leader's state machine, disk or snapshot holds the group up.
+    /// The leader accepts no more writes, or fails to provide a snapshot.
     Stall,
     /// The leader's member is to be removed.
     Removal,
     /// The leader's member stops.
     Stop,
-    /// The leader is impaired, and commits nothing.
+    /// The leader is impaired, and could not finish a normal transfer.
     Stuck,
 }
 

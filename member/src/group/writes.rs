@@ -108,6 +108,11 @@ impl<A> Writes<A> {
         self.last_batch.term
     }
 
+    /// The number of this member's starts.
+    pub(super) const fn start(&self) -> u64 {
+        self.last_batch.start
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.waiting.is_empty()
     }

@@ -4,19 +4,18 @@
 //! |---|---|
 //! | the coordinator | the id of a new replica; this member's own report; the time for queries |
 //! | the worker of a shard | the replica's view, failure, closing and deletion; a hung journal, until the next report; the end of a drain |
-//! | the thread of the journal | the durations of its fsyncs |
+//! | all threads that make writes wait | the samples of the [delay](crate::group::delay) |
 //! | the thread of the own logs | the size of the logs; the replicas that are set aside |
 //! | the thread that measures the disk | the size of each state machine's files |
 //! | the transport | the last report of each other member; the received bytes of a snapshot |
 
-use std::mem;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use crate::error::lock;
-use crate::group::delay::Stalls;
+use crate::group::delay::{DelayMeter, SharedMeter};
 use crate::group::view::View;
 use crate::pending::Calls;
 use crate::shards::health::member_reports::{LastReports, MemberReports};
@@ -34,7 +33,7 @@ pub(crate) struct ReplicaRegistry {
     relayed_calls: Arc<Calls>,
     volume_bytes: u64,
     log_bytes: AtomicU64,
-    syncs: Mutex<Stalls>,
+    meter: SharedMeter,
     journal_hangs: AtomicBool,
     /// For each shard, the time for its queries minus the time since this member's start, in microseconds. It is 0 while
     /// that time is not known.
@@ -166,7 +165,7 @@ impl ReplicaRegistry {
             relayed_calls: Arc::default(),
             volume_bytes,
             log_bytes: 0.into(),
-            syncs: Mutex::default(),
+            meter: DelayMeter::shared(config.tick()),
             journal_hangs: false.into(),
             clock_offsets: (0..config.shards).map(|_| 0.into()).collect(),
             drained_shards: 0.into(),
@@ -261,13 +260,8 @@ impl ReplicaRegistry {
         self.replica(shard).received_bytes = bytes;
     }
 
-    /// The journal has taken this time for a commit or a probe.
-    pub(crate) fn note_sync(&self, took: Duration) {
-        lock(&self.syncs).add(took);
-    }
-
-    pub(super) fn take_syncs(&self) -> Stalls {
-        mem::take(&mut lock(&self.syncs))
+    pub(crate) const fn meter(&self) -> &SharedMeter {
+        &self.meter
     }
 
     /// The size of the journal and the own logs, as last measured.

@@ -11,6 +11,7 @@ use super::network::Responder;
 use super::process::Process;
 use super::world::{Handled, World};
 use super::{Broken, SimDir};
+use crate::group::delay::{DelayMeter, SharedMeter};
 use crate::{Failure, StateMachine};
 
 /// The implementing type keeps what the checks know about the whole cluster. Each `at` is the number of a machine.
@@ -38,6 +39,11 @@ pub(super) trait Cluster: Sized + 'static {
     fn group_dir(dir: &SimDir) -> SimDir;
     /// Does what a process does before it starts its own group.
     fn open(world: &mut World<'_, Self>, at: usize) -> Result<(), Failure>;
+    /// The meter for the process that starts.
+    fn meter(machine: &Machine<Self>) -> SharedMeter {
+        DelayMeter::shared(machine.config.tick())
+    }
+
     fn new_state(machine: &Machine<Self>) -> Self::State;
     /// The member has joined its own group.
     fn note_admitted(_world: &mut World<'_, Self>, _at: usize) {}

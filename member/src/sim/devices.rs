@@ -13,7 +13,6 @@ use super::SimDir;
 use crate::Failure;
 use crate::disk::Dir as _;
 use crate::group::blocking_driver::{Network, Store};
-use crate::group::delay::Stalls;
 use crate::group::log::Log;
 use crate::group::ports::OwnDisk;
 use crate::group::view::View;
@@ -53,8 +52,6 @@ pub(super) struct Devices {
     error: Option<io::ErrorKind>,
     /// True if the raft thread has waited for the disk.
     pub(super) has_waited: bool,
-    /// The world adds the time of each write, because it takes none here.
-    pub(super) syncs: Stalls,
     pub(super) outputs: Vec<Output>,
     /// The member with which the transport has no connection.
     pub(super) unreachable: Option<u64>,
@@ -73,7 +70,6 @@ impl Io {
             persisted: 0,
             error: None,
             has_waited: false,
-            syncs: Stalls::default(),
             outputs: Vec::new(),
             unreachable: None,
             view: View::default(),
@@ -190,10 +186,6 @@ impl Store for Io {
 impl OwnDisk for Io {
     fn usage(&self) -> Usage {
         self.0.borrow().writer.segments.usage()
-    }
-
-    fn take_syncs(&mut self) -> Stalls {
-        std::mem::take(&mut self.0.borrow_mut().syncs)
     }
 
     fn begin_probe(&mut self) {

@@ -4,6 +4,7 @@ use raft::StateRole;
 
 use super::SimDir;
 use super::cluster::Cluster;
+use super::echoes::MeterEvent;
 use super::process::Process;
 use super::world::{Event, MS, SECOND, World};
 use crate::cluster::admission::Admission;
@@ -66,13 +67,20 @@ impl<C: Cluster> World<'_, C> {
     ) -> Result<(), Failure> {
         let now = self.elapsed();
         let machine = &mut self.machines[at];
-        let process = Process::start(&machine.config, &machine.group_dir(), start, machine.clocks(self.now))?;
+        let process = Process::start(
+            &machine.config,
+            &machine.group_dir(),
+            start,
+            C::meter(machine),
+            machine.clocks(self.now),
+        )?;
         machine.admission = Some(Admission::new(process.identity.clone(), found, now));
         machine.id = Some(process.identity.id);
         machine.process = Some(process);
         machine.dir.left_by_snapshot.take();
         C::note_turn(self, at);
         self.soon(MS, at, Event::Timer);
+        self.soon(MS, at, Event::Meter(MeterEvent::Tick));
         Ok(())
     }
 

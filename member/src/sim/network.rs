@@ -14,6 +14,7 @@ use raftring::{MemberId, Message, RequestError, SnapshotStatus};
 use super::cluster::Cluster;
 use super::devices::Output;
 use super::machine::Machine;
+use super::tcp::Tcp;
 use super::threads::GroupThread;
 use super::world::{Event, MS, SECOND, World};
 use super::{Broken, SimDir};
@@ -29,7 +30,7 @@ use crate::snapshot::snapshot_file;
 use crate::url;
 use crate::wire::version::FIRST_PROTOCOL;
 
-const MACHINES_MAX: usize = 7;
+pub(super) const MACHINES_MAX: usize = 7;
 
 /// The sender of a snapshot learns the outcome up to this long after the transfer has ended.
 pub(super) const OUTCOME_DELAY_MAX: u64 = 100 * MS;
@@ -43,6 +44,8 @@ const READ_TIMEOUT: u64 = 5 * SECOND;
 
 /// Each pair of `usize` is a directed link: the machine that sends, and the machine that receives.
 pub(super) struct Network {
+    /// If set, this decides when packets arrive, instead of the latency and the slow links.
+    pub(super) tcp: Option<Box<Tcp>>,
     pub(super) lost_one_in: u64,
     pub(super) latency: u64,
     /// The machine whose links have little bandwidth.
@@ -70,6 +73,7 @@ pub(super) struct Network {
 impl Default for Network {
     fn default() -> Self {
         Self {
+            tcp: None,
             lost_one_in: u64::MAX,
             latency: MS,
             slow_link: None,
@@ -160,6 +164,8 @@ pub(super) enum Traffic {
     Shard(u16),
     /// Reports are like the requests of shards, but take the link for small messages.
     Report,
+    /// Echoes wait behind the packets of shards.
+    Echo,
 }
 
 #[derive(Clone)]
@@ -220,6 +226,14 @@ impl Packet {
         match self {
             Self::Message { traffic, .. } => *traffic,
             Self::Request(request, _) | Self::Response(request, _) => request.traffic,
+        }
+    }
+
+    fn bytes(&self) -> usize {
+        match self {
+            Self::Message { message, file, .. } => message.encoded_len() + file.as_ref().map_or(0, Vec::len),
+            Self::Request(_, body) | Self::Response(_, Ok(body)) => body.len(),
+            Self::Response(_, Err(_)) => 0,
         }
     }
 
@@ -367,6 +381,15 @@ impl<C: Cluster> World<'_, C> {
         Ok(())
     }
 
+    /// Returns when an echo or its response arrives, unless the link is down. TCP repeats it after a random loss.
+    pub(super) fn carry_echo(&mut self, from: usize, to: usize, body: &Bytes) -> Option<u64> {
+        let request = Request { number: 0, sender: 0, traffic: Traffic::Echo };
+        let packet = Packet::Response(request, Ok(body.clone()));
+        let is_up = !self.is_cut(from, to) && self.are_connected(from, to) && self.are_peers(from, to);
+        (is_up && !self.network.swallows(from, to, &packet, self.now))
+            .then(|| self.arrival_time(from, to, &packet))
+    }
+
     pub(super) fn send_report(&mut self, at: usize, to: u64, report: Bytes) {
         if self.now >= self.machines[at].no_link_until {
             let request =
@@ -405,6 +428,12 @@ impl<C: Cluster> World<'_, C> {
     }
 
     fn arrival_time(&mut self, from: usize, to: usize, packet: &Packet) -> u64 {
+        if let Some(mut tcp) = self.network.tcp.take() {
+            let (is_bulk, now) = (packet.bulk_bytes().is_some(), self.now);
+            let time = tcp.send((from, to), is_bulk, packet.bytes() as u64, now, |end| self.random(end));
+            self.network.tcp = Some(tcp);
+            return time;
+        }
         let time = match packet.bulk_bytes().zip(self.network.byte_time(from, to, self.now)) {
             Some((bytes, byte_time)) => {
                 self.counts.slow_packets += 1;
@@ -478,15 +507,18 @@ impl<C: Cluster> World<'_, C> {
         self.processes().find(|(_, process)| process.identity.id == member).map(|(at, _)| at)
     }
 
+    fn is_cut(&self, from: usize, to: usize) -> bool {
+        self.now < self.machines[from].mute_until.max(self.machines[to].deaf_until)
+            || self.network.cut(from, to, self.now).is_some()
+    }
+
     /// Decides whether one packet between these machines gets through.
     pub(super) fn passes(&mut self, from: usize, to: usize) -> bool {
-        let is_cut = self.now < self.machines[from].mute_until.max(self.machines[to].deaf_until)
-            || self.network.cut(from, to, self.now).is_some();
         let lost_one_in = match self.network.degradation(from, to, self.now) {
             Some(Degradation::Lossy(one_in)) => one_in,
             _ => self.network.lost_one_in,
         };
-        !is_cut && self.random(lost_one_in) > 0
+        !self.is_cut(from, to) && self.random(lost_one_in) > 0
     }
 
     /// Messages pass in both directions if either member can dial the other.
@@ -507,7 +539,7 @@ impl<C: Cluster> World<'_, C> {
         match traffic {
             Traffic::Group => true,
             Traffic::Shard(shard) if is_cut(from, shard) || is_cut(to, shard) => false,
-            Traffic::Shard(_) | Traffic::Report => self.are_peers(from, to),
+            Traffic::Shard(_) | Traffic::Report | Traffic::Echo => self.are_peers(from, to),
         }
     }
 

@@ -12,6 +12,7 @@ use super::history::check;
 use super::world::{Event, FOR_EVER, Handled, MS, SECOND, World, mix};
 use crate::apply::applier::Outcome;
 use crate::apply::work::{Report, Work};
+use crate::error::lock;
 use crate::group::log::Log;
 use crate::group::ports::Input;
 use crate::limits::{ELECTION_TICKS, limits};
@@ -78,7 +79,7 @@ impl<C: Cluster> World<'_, C> {
             GroupThread::Save => {
                 self.process(at).io.0.borrow_mut().write_waiting();
                 let took = self.sync_duration(at);
-                self.process(at).io.0.borrow_mut().syncs.add(took);
+                lock(&self.process(at).meter).note_sync(took);
                 self.wake(at, GroupThread::Raft);
             }
             GroupThread::Segments => self.process(at).io.0.borrow_mut().run_job(),
@@ -156,7 +157,7 @@ impl<C: Cluster> World<'_, C> {
         }
         // A turn takes no time, so a disk that is slow or hangs blocks the thread after the turn.
         if mem::take(&mut process.io.0.borrow_mut().has_waited) {
-            process.io.0.borrow_mut().syncs.add(sync_duration);
+            lock(&process.meter).note_sync(sync_duration);
             machine.raft_thread_until = machine.raft_thread_until.max(self.now + sync_delay);
             if machine.disk_until == FOR_EVER {
                 machine.paused_until = FOR_EVER;

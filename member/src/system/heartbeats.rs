@@ -3,6 +3,8 @@
 //! The raft thread fsyncs a single pending entry itself, because a second thread would add to the latency. To Raft a repetition
 //! is a message that the network has duplicated. The repetitions end after an election timeout, so that a leader whose disk hangs
 //! is replaced. While the raft thread is blocked, the repeating thread also clears the metric `can_lose_voter`.
+//!
+//! That thread never blocks, so it also runs the [delay meter](crate::group::delay). A second one would cost an idle member CPU time.
 
 use std::collections::BTreeMap;
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
@@ -13,9 +15,11 @@ use raft::eraftpb::{Message, MessageType};
 use raftring::Transport;
 use raftring::raft_rs::from_raft_rs;
 
+use super::echoes::Echoes;
 use super::host::spawn;
 use crate::Failure;
 use crate::error::lock;
+use crate::group::delay;
 use crate::limits::{ELECTION_TICKS, RECENT_TICKS};
 use crate::wire::health;
 
@@ -34,12 +38,21 @@ struct LastSent {
 }
 
 impl Heartbeats {
-    pub(super) fn start(transport: Transport, tick: Duration) -> Result<Self, Failure> {
+    pub(super) fn start(transport: Transport, tick: Duration, echoes: Echoes) -> Result<Self, Failure> {
         let last = Arc::<Mutex<LastSent>>::default();
         let (keep_alive, ended) = channel();
         let shared_last = Arc::clone(&last);
         spawn("raft-heartbeat", move || {
-            while ended.recv_timeout(tick) == Err(RecvTimeoutError::Timeout) {
+            let now = || echoes.began.elapsed();
+            let mut ticker = delay::ticker(now(), tick);
+            while ended.recv_timeout(ticker.deadline().saturating_sub(now()))
+                == Err(RecvTimeoutError::Timeout)
+            {
+                let due = ticker.deadline();
+                if !ticker.take_tick(now()) {
+                    continue;
+                }
+                echoes.tick(&transport, due);
                 let mut last = lock(&shared_last);
                 let due = last.tick();
                 if last.ticks > RECENT_TICKS + 1 {
@@ -141,8 +154,9 @@ mod tests {
         }
         let long = Duration::from_secs(90);
         leader.until_active(follower.id()).wait(long).expect("a connection");
-        let heartbeats =
-            Heartbeats::start(Transport::clone(&leader), Duration::from_millis(100)).expect("a thread");
+        let tick = Duration::from_millis(100);
+        let echoes = Echoes { meter: delay::DelayMeter::shared(tick), began: std::time::Instant::now() };
+        let heartbeats = Heartbeats::start(Transport::clone(&leader), tick, echoes).expect("a thread");
         heartbeats.note_sent(&[message(MessageType::MsgHeartbeat, 2, 5)]);
         heartbeats.note_running(false);
         assert_eq!(received.recv_timeout(long).expect("a heartbeat").commit(), 5);

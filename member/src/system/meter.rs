@@ -66,7 +66,7 @@ impl Meter {
         self.problems.retain(|_, seen_at| view.time < *seen_at + PROBLEM_MEMORY);
         for problem in &view.problems {
             if self.problems.insert(problem.clone(), view.time).is_none() {
-                slog::warn!(logger, "{}", problem);
+                slog::warn!(logger, "{}", problem.diagnose_with(&view.details));
             }
         }
     }

@@ -27,6 +27,7 @@ use crate::apply::work::{Caller, Work};
 use crate::cluster::open::{self, Start};
 use crate::error::{catching, lock};
 use crate::group::blocking_driver::BlockingDriver;
+use crate::group::delay::DelayMeter;
 use crate::group::node::Node;
 use crate::group::ports::{Input, Ports};
 use crate::group::reads::Reader;
@@ -139,6 +140,9 @@ impl<S: StateMachine> Running<S> {
     ) -> Result<Self, Failure> {
         let shared = Arc::new(Shared {
             submitter: Submitter::new(config.timeout, false),
+            meter: shard_hooks
+                .as_ref()
+                .map_or_else(|| DelayMeter::shared(config.tick()), |hooks| hooks.meter()),
             config,
             identity: start.log.manifest.base.identity.clone(),
             inbox: Arc::default(),
@@ -348,11 +352,12 @@ impl<S: StateMachine> Shared<S> {
             let inbox = Arc::clone(&self.inbox);
             let applier_dir = dir.clone();
             apply_thread = Some(spawn("raft-state", move || apply(applier, &queue, &applier_dir, &inbox))?);
-            let store = DiskStore::start(dir.clone(), writer, &self.inbox)?;
+            let store = DiskStore::start(dir.clone(), writer, Arc::clone(&self.meter), &self.inbox)?;
             let ports = Ports {
                 driver: Box::new(BlockingDriver::new(network, store, work)),
                 shared_reads: Arc::clone(&self.shared_reads),
                 progress: Arc::clone(&self.progress),
+                meter: Arc::clone(&self.meter),
                 volume_bytes: dir.volume_bytes()?,
             };
             let now = || Now { wall: wall_clock(), elapsed: self.began.elapsed() };

@@ -15,6 +15,7 @@ use super::host::IS_OF_MEMBER;
 use super::status_waits::StatusWaits;
 use crate::apply::progress::Progress;
 use crate::error::{catching, lock};
+use crate::group::delay::SharedMeter;
 use crate::group::ports::Input;
 use crate::group::shared_reads::SharedReads;
 use crate::group::submitter::Submitter;
@@ -27,6 +28,8 @@ pub(crate) trait ShardHooks: Send + Sync {
     /// Returns the responder if the request is for the root group.
     fn serve(&self, from: MemberId, request: &Bytes, responder: Responder) -> Option<Responder>;
     fn report_refused(&self, member: MemberId);
+    /// The meter that the root group shares with the shards.
+    fn meter(&self) -> SharedMeter;
     /// Lets a view of the root group speak for the shards, too.
     fn amend(&self, view: &mut View);
 }
@@ -48,6 +51,7 @@ pub(super) struct Shared<S: StateMachine> {
     pub(super) status_waits: StatusWaits,
     pub(super) submitter: Arc<Submitter>,
     pub(super) progress: Arc<Progress>,
+    pub(super) meter: SharedMeter,
     /// The message about the first received snapshot that did not fit on the disk.
     pub(super) no_room: OnceLock<String>,
     /// The raft thread does not read the inbox any more.

@@ -1,10 +1,10 @@
 //! The store of a `Member`, with the two threads that work on its log: one appends, and one reads old entries and truncates.
 
+use std::io;
 use std::sync::mpsc::{Sender, channel};
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::Instant;
-use std::{io, mem};
 
 use raftring::raft_rs::{Inbox, SaveThread};
 
@@ -14,7 +14,7 @@ use super::host::spawn;
 use crate::disk::Dir as _;
 use crate::error::{catching, lock};
 use crate::group::blocking_driver::Store;
-use crate::group::delay::Stalls;
+use crate::group::delay::SharedMeter;
 use crate::group::ports::{Input, OwnDisk};
 use crate::snapshot::base::MemberBase;
 use crate::snapshot::checkpoint::{Checkpoint, SnapshotMeta};
@@ -31,7 +31,7 @@ pub(super) struct DiskStore<S: StateMachine> {
     /// The raft thread uses the writer only while the appending thread is idle.
     writer: Arc<Mutex<Writer<Directory, MemberBase>>>,
     appends: SaveThread<Record>,
-    syncs: Arc<Mutex<Stalls>>,
+    meter: SharedMeter,
     jobs: Jobs,
     backups: BackupFiles,
 }
@@ -40,22 +40,22 @@ impl<S: StateMachine> DiskStore<S> {
     pub(super) fn start(
         dir: Directory,
         writer: Writer<Directory, MemberBase>,
+        meter: SharedMeter,
         inbox: &Arc<Inbox<Input<S>>>,
     ) -> Result<Self, Failure> {
         let jobs = Jobs::start(&writer.segments, inbox)?;
         let writer = Arc::new(Mutex::new(writer));
         let shared_writer = Arc::clone(&writer);
         let raft_inbox = Arc::clone(inbox);
-        let syncs = Arc::default();
-        let shared_syncs = Arc::clone(&syncs);
-        let write = move |record| write_and_measure(&shared_writer, &record, &shared_syncs);
+        let shared_meter = Arc::clone(&meter);
+        let write = move |record| write_and_measure(&shared_writer, &record, &shared_meter);
         let appends = SaveThread::start(write, move || raft_inbox.saved())?;
         Ok(Self {
             dir,
             inbox: Arc::clone(inbox),
             writer,
             appends,
-            syncs,
+            meter,
             jobs,
             backups: BackupFiles::default(),
         })
@@ -65,18 +65,18 @@ impl<S: StateMachine> DiskStore<S> {
 fn write_and_measure(
     writer: &Mutex<Writer<Directory, MemberBase>>,
     record: &Record,
-    syncs: &Mutex<Stalls>,
+    meter: &SharedMeter,
 ) -> io::Result<()> {
     let began = Instant::now();
     lock(writer).write(record)?;
-    lock(syncs).add(began.elapsed());
+    lock(meter).note_sync(began.elapsed());
     Ok(())
 }
 
 impl<S: StateMachine> Store for DiskStore<S> {
     fn persist(&mut self, record: &Record) -> io::Result<()> {
         self.appends.saved(true)?;
-        write_and_measure(&self.writer, record, &self.syncs)
+        write_and_measure(&self.writer, record, &self.meter)
     }
 
     fn begin_persist(&mut self, record: Record) -> io::Result<()> {
@@ -125,10 +125,6 @@ impl<S: StateMachine> Store for DiskStore<S> {
 impl<S: StateMachine> OwnDisk for DiskStore<S> {
     fn usage(&self) -> Usage {
         self.jobs.segments.usage()
-    }
-
-    fn take_syncs(&mut self) -> Stalls {
-        mem::take(&mut lock(&self.syncs))
     }
 
     fn begin_probe(&mut self) {

@@ -99,32 +99,45 @@ pub(crate) struct NodeHealth {
 /// What makes a member a bad leader, although it runs.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct Impairment {
-    /// The number of members that this member does not hear, or that do not hear it. Only members with shards count them.
+    /// The number of members that this member does not hear, or that do not hear it.
     pub(crate) unreachable: u8,
     /// The replica differs from the others. New replicas get their state from the leader, so it must not lead.
     pub(crate) is_different: bool,
-    /// How long a write typically waits for this member's disk, or for the end of a pause.
-    pub(crate) delay: Duration,
+    pub(crate) delay: Delay,
+}
+
+/// How long a write would wait if a member led: see [`delay`](crate::group::delay).
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub(crate) struct Delay {
+    /// The wait beyond the distance.
+    pub(crate) excess: Duration,
+    /// The shortest round trip to a majority of the voters. Release 0.5.0 sends none, and its `excess` has only fsyncs and pauses.
+    pub(crate) distance: Option<Duration>,
 }
 
 /// How well a member with shards is suited to lead. All its nodes report this.
 #[derive(Clone, Copy)]
 pub(crate) struct LeaderFitness {
-    pub(crate) impairment: Impairment,
+    /// [`Impairment::unreachable`], from the members' reports.
+    pub(crate) unreachable: u8,
     pub(crate) leader_priority: u8,
 }
 
-// `reject_hint` of a response has, from its lowest bit on: 16 bits for flags, 8 for the unreachable members, 8 for the delay, 8
-// for the protocol version, 8 for the leader priority, and 16 for the version of the application. Earlier releases read the last
-// three as one protocol version, which they only compare with a minimum.
+// `reject_hint` of a response has, from its lowest bit on: 11 bits for flags, 5 for the distance, 8 for the unreachable members, 8
+// for the excess delay, 8 for the protocol version, 8 for the leader priority, and 16 for the version of the application. Earlier
+// releases read the last three as one protocol version, which they only compare with a minimum.
+const DISTANCE_SHIFT: u32 = 11;
 const UNREACHABLE_SHIFT: u32 = 16;
 const DELAY_SHIFT: u32 = 24;
 const PROTOCOL_SHIFT: u32 = 32;
 const LEADER_PRIORITY_SHIFT: u32 = 40;
 const APP_VERSION_SHIFT: u32 = 48;
 
-/// The delay is rounded up to at least one such unit, so a zero means that the sender reports no impairment.
+/// Both parts of a delay are sent as one more than their number of these units, so a zero means that the sender reports none.
+/// Release 0.5.0 rounds its delay up instead.
 const DELAY_UNIT: Duration = Duration::from_millis(10);
+const DISTANCE_CODE_MAX: u64 = 31;
+const EXCESS_CODE_MAX: u64 = 255;
 
 const IS_PRESENT: u64 = 1;
 const IS_BEHIND: u64 = 2;
@@ -138,19 +151,42 @@ const IS_RELEASED: u64 = 256;
 const IS_DISK_FULL: u64 = 512;
 const IS_DIFFERENT: u64 = 1_024;
 
-impl Impairment {
+impl Delay {
+    pub(crate) fn total(self) -> Duration {
+        self.excess + self.distance.unwrap_or_default()
+    }
+
+    /// The delay as another member reads it. A leader compares its own delay in this form, so that rounding favours no member.
+    pub(crate) fn rounded(self) -> Self {
+        Self::from_bits(self.to_bits()).unwrap_or(self)
+    }
+
     fn to_bits(self) -> u64 {
-        let units = self.delay.as_nanos().div_ceil(DELAY_UNIT.as_nanos()).clamp(1, u8::MAX.into()) as u64;
-        let flags = if self.is_different { IS_DIFFERENT } else { 0 };
-        flags | u64::from(self.unreachable) << UNREACHABLE_SHIFT | units << DELAY_SHIFT
+        let units = |time: Duration| ((time + DELAY_UNIT / 2).as_nanos() / DELAY_UNIT.as_nanos()) as u64;
+        let distance = self.distance.map_or(0, |distance| DISTANCE_CODE_MAX.min(units(distance) + 1));
+        let excess = (units(self.excess) + u64::from(distance > 0)).clamp(1, EXCESS_CODE_MAX);
+        excess << DELAY_SHIFT | distance << DISTANCE_SHIFT
     }
 
     fn from_bits(bits: u64) -> Option<Self> {
-        let units = (bits >> DELAY_SHIFT) as u8;
-        (units > 0).then(|| Self {
+        let time = |code: u64| code.checked_sub(1).map(|units| DELAY_UNIT * units as u32);
+        let distance = time(bits >> DISTANCE_SHIFT & DISTANCE_CODE_MAX);
+        let excess = time(bits >> DELAY_SHIFT & EXCESS_CODE_MAX)?;
+        Some(Self { excess: if distance.is_some() { excess } else { excess + DELAY_UNIT }, distance })
+    }
+}
+
+impl Impairment {
+    fn to_bits(self) -> u64 {
+        let flags = if self.is_different { IS_DIFFERENT } else { 0 };
+        flags | u64::from(self.unreachable) << UNREACHABLE_SHIFT | self.delay.to_bits()
+    }
+
+    fn from_bits(bits: u64) -> Option<Self> {
+        Delay::from_bits(bits).map(|delay| Self {
             unreachable: (bits >> UNREACHABLE_SHIFT) as u8,
             is_different: bits & IS_DIFFERENT != 0,
-            delay: DELAY_UNIT * units.into(),
+            delay,
         })
     }
 }
@@ -221,6 +257,17 @@ mod tests {
         HeartbeatMarks { successors: u64::MAX, preferred_successors: u64::MAX, ..HeartbeatMarks::default() }
             .write(&mut heartbeat);
         to_raft_rs(from_raft_rs(heartbeat).expect("a valid message")).expect("the receiver accepts it");
+    }
+
+    #[test]
+    fn a_delay_is_rounded_and_capped_and_release_0_5_reads_one_unit_more() {
+        let delay = |excess, distance| Delay {
+            excess: Duration::from_millis(excess),
+            distance: Some(Duration::from_millis(distance)),
+        };
+        assert_eq!(delay(24, 155).rounded(), delay(20, 160));
+        assert_eq!(delay(60_000, 60_000).rounded(), delay(2_540, 300));
+        assert_eq!(delay(70, 20).to_bits(), 8 << 24 | 3 << 11);
     }
 
     #[test]

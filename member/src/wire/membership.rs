@@ -257,6 +257,11 @@ impl Membership {
         }
     }
 
+    /// The member that has the replica with this id. In a member's own group that is the id itself.
+    pub(crate) fn home_of(&self, id: u64) -> u64 {
+        self.members.get(&id).map(|member| member.home).filter(|home| *home != 0).unwrap_or(id)
+    }
+
     /// Adds a learner. `context` is its URL, followed by [`REPLICA`] for a read replica, or by [`AT`] and the home for a shard's
     /// replica.
     pub(crate) fn add(&mut self, id: u64, context: &str) {

@@ -3,6 +3,7 @@
 pub(crate) mod batch;
 pub(crate) mod command;
 pub(crate) mod conf_change_result;
+pub(crate) mod echo;
 pub(crate) mod entry;
 pub(crate) mod health;
 pub(crate) mod hello;

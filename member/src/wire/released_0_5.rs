@@ -158,13 +158,14 @@ fn the_version_in_a_hello_and_in_a_request_to_join() {
 
 #[test]
 fn each_new_field_in_the_response_to_a_heartbeat() {
-    let delay = Duration::from_millis(10);
+    let delay_of = |ms| super::health::Delay { excess: Duration::from_millis(ms), distance: None };
+    let delay = delay_of(10);
     let impaired = |impairment| NodeHealth { impairment: Some(impairment), ..Default::default() };
     for (health, bits) in [
         (NodeHealth { is_disk_full: true, ..Default::default() }, 512),
         (impaired(Impairment { is_different: true, delay, ..Default::default() }), 1 << 24 | 1_024),
         (impaired(Impairment { unreachable: 7, delay, ..Default::default() }), 1 << 24 | 7 << 16),
-        (impaired(Impairment { delay: 7 * delay, ..Default::default() }), 7 << 24),
+        (impaired(Impairment { delay: delay_of(70), ..Default::default() }), 7 << 24),
         (NodeHealth { protocol: 4, ..Default::default() }, 4 << 32),
         (NodeHealth { leader_priority: 7, ..Default::default() }, 7 << 40),
         (NodeHealth { app_version: 7, ..Default::default() }, 7 << 48),

@@ -91,7 +91,7 @@ pub(crate) struct MemberReport {
     /// One of the sender's state machines [hangs](crate::group::state_watch).
     #[prost(bool, tag = "22")]
     pub(crate) is_state_hung: bool,
-    /// The sender's [delay](crate::group::delay).
+    /// The sender's usual [delay](crate::group::delay). Only release 0.5.0 does not send that in its echoes too.
     #[prost(uint64, optional, tag = "23")]
     pub(crate) delay_micros: Option<u64>,
     #[prost(message, repeated, tag = "24")]
@@ -353,6 +353,11 @@ impl MemberReport {
     pub(crate) fn hashes(&self, shard: u16) -> &[AnswerHash] {
         let from = &self.answers[self.answers.partition_point(|hash| hash.shard < shard.into())..];
         &from[..from.partition_point(|hash| hash.shard == u32::from(shard))]
+    }
+
+    /// True while bytes of a snapshot have arrived at the sender, and the rest is on its way.
+    pub(crate) fn receives_snapshot(&self) -> bool {
+        self.stages.iter().any(|progress| progress.stage() == Stage::Receiving)
     }
 
     pub(crate) fn delay(&self) -> Option<Duration> {

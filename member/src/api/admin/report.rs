@@ -10,6 +10,7 @@ use serde_json::json;
 
 use super::status_report::{Finding, Move, Peer, Report, Shards, Spread};
 use crate::error::lock;
+use crate::group::problem::Details;
 use crate::{Config, Member, MoveObstacle, Problem, ShardHealth, StartProgress, StateMachine, Status};
 
 /// Metrics are collected at most once in this time, so that no client can keep the I/O thread busy with them.
@@ -110,7 +111,7 @@ impl Reporter {
             leaving: status.leaving,
             moving: status.moving.into_iter().map(|(from, to)| Move { from, to }).collect(),
             peers: peers.collect(),
-            problems: status.problems.iter().map(describe_problem).collect(),
+            problems: status.problems.iter().map(|it| describe_problem(it, &status.details)).collect(),
             log_bytes: gauge("raftring_member_log_bytes"),
             room_bytes: gauge("raftring_member_snapshot_room_bytes"),
             snapshot_bytes: gauge("raftring_member_snapshot_size_bytes"),
@@ -173,13 +174,14 @@ fn describe_obstacle(obstacle: MoveObstacle) -> Finding {
     }
 }
 
-fn describe_problem(problem: &Problem) -> Finding {
+fn describe_problem(problem: &Problem, details: &Details) -> Finding {
+    let diagnosis = problem.diagnose_with(details);
     Finding {
-        kind: problem.kind().to_owned(),
-        message: problem.to_string(),
+        kind: diagnosis.kind.to_owned(),
+        message: diagnosis.to_string(),
         severity: Some(problem.severity()),
-        reason: problem.reason(),
-        cure: json!(problem.cure()),
+        cure: json!(diagnosis.cure),
+        reason: diagnosis.reason,
     }
 }
 

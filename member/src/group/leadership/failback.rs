@@ -86,7 +86,7 @@ fn preferred(state: &RaftState, own: NodeHealth, target: Option<&Target>) -> Vec
     // Without shards, only the connections of a voter show that it has a broken link.
     let is_cut_off = |id| target.is_none() && health(id).is_isolated && !own.is_isolated;
     let ahead = order.into_iter().take_while(|id| *id != state.id());
-    ahead.filter(|id| !bars_return(state, own.impairment, *id) && !is_cut_off(*id)).collect()
+    ahead.filter(|id| !bars_return(state, own, *id) && !is_cut_off(*id)).collect()
 }
 
 #[cfg(test)]

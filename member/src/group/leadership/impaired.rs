@@ -1,23 +1,28 @@
 //! Moves the leadership away from an [impaired](crate::group::impairment) member, to a voter that is clearly better.
 //!
-//! So a slow disk delays only the calls at its own member. And a broken link between two members costs no call: neither of them
-//! leads, and both reach the leaders.
+//! So a late member delays only its own calls. And a broken link between two members costs no call: neither of them leads, and
+//! both reach the leaders.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::backoff::Backoff;
-use super::successors::{can_lead, is_successor};
-use crate::group::impairment::{self, least_impaired};
+use super::inherited::InheritedDelay;
+use crate::group::delay::WINDOW_SLOTS;
+use crate::group::impairment::{has_more_faults, is_worse, least_impaired};
 use crate::group::raft_state::RaftState;
 use crate::group::wish::{Cause, Wish};
 use crate::limits::ELECTION_TICKS;
 use crate::rules::Rule;
-use crate::wire::health::Impairment;
+use crate::wire::health::NodeHealth;
 
 /// A leader yields when another voter has been better for this many ticks. That is longer than an election timeout, which is the
 /// most by which two members differ in noticing that a third one has died.
 const WAIT_TICKS: u32 = 15;
+
+/// The next leader would begin a snapshot anew, and sending one may be what makes this leader late. So it then waits until a
+/// single stall would be forgotten, unless it is stuck.
+const SNAPSHOT_WAIT_TICKS: u32 = WINDOW_SLOTS as u32 + WAIT_TICKS;
 
 /// The backoff resets after this many ticks without a transfer. That is twice the longest wait.
 const CALM_TICKS: u32 = 64 * WAIT_TICKS;
@@ -27,70 +32,109 @@ const CALM_TICKS: u32 = 64 * WAIT_TICKS;
 pub(super) struct Impaired {
     /// Since when each voter has been better than this leader.
     better_since: BTreeMap<u64, Duration>,
+    /// True from a transfer until the leadership has left, or no voter is better.
+    has_tried: bool,
+    inherited: InheritedDelay,
     backoff: Backoff,
 }
 
 impl Impaired {
-    pub(super) fn tick(&mut self, state: &RaftState, own: Option<Impairment>) -> Option<Wish> {
-        let Some(own) = own.filter(|_| state.is_leader() && Rule::ImpairedLeaderYields.holds()) else {
+    pub(super) fn tick(&mut self, state: &RaftState, own: NodeHealth, sends_snapshot: bool) -> Option<Wish> {
+        let now = state.now.elapsed;
+        let is_excused = self.inherited.tick(state, own);
+        if !state.is_leader() || !Rule::ImpairedLeaderYields.holds() {
+            if std::mem::take(&mut self.has_tried) {
+                self.backoff.note_transfer(now);
+            }
             self.better_since.clear();
             return None;
-        };
+        }
         self.track_better_voters(state, own);
-        self.backoff.reset_after(state.tick * CALM_TICKS, state.now.elapsed);
+        self.backoff.reset_after(state.tick * CALM_TICKS, now);
 
-        let wait = state.tick * WAIT_TICKS * self.backoff.factor();
-        let due = self.better_since.iter().filter(|(_, since)| state.now.elapsed >= **since + wait);
-        let able = due.map(|(id, _)| *id).filter(|id| can_lead(state, *id));
-        if state.is_stuck_for(ELECTION_TICKS) && Rule::StuckLeaderForcesTransfer.holds() {
+        // A normal transfer first sends all entries to its target. That takes too long if they wait, or if it has failed before.
+        let is_stuck = state.indexes_ago(ELECTION_TICKS).last > state.raft.raft.raft_log.committed;
+        let must_force = (is_stuck || self.has_tried) && Rule::StuckLeaderForcesTransfer.holds();
+        let is_due = |id: u64, since: Duration| {
+            let wait_ticks = WAIT_TICKS * self.backoff.factor();
+            let has_fault = has_more_faults(own, state.peers.health(id));
+            let keeps_snapshot = sends_snapshot && !has_fault && !is_stuck;
+            let wait_ticks = if keeps_snapshot { wait_ticks.max(SNAPSHOT_WAIT_TICKS) } else { wait_ticks };
+            now >= since + state.tick * wait_ticks && (has_fault || !is_excused) && could_take_over(state, id)
+        };
+        let due = self.better_since.iter().filter(|(id, since)| is_due(**id, **since)).map(|(id, _)| *id);
+        if must_force {
             // Only the voter with the longest log can win without the leader's vote.
-            able.max_by_key(|id| state.matched(*id)).map(|id| Cause::Stuck.to(id))
+            due.max_by_key(|id| state.matched(*id)).map(|id| Cause::Stuck.to(id))
         } else {
-            least_impaired(state, able).map(|id| Cause::Impairment.to(id))
+            least_impaired(state, due).map(|id| Cause::Impairment.to(id))
         }
     }
 
-    fn track_better_voters(&mut self, state: &RaftState, own: Impairment) {
-        let is_better = |id: &u64| {
-            is_successor(state, *id) && impairment::of(state, *id).is_some_and(|it| own.is_worse_than(it))
-        };
+    fn track_better_voters(&mut self, state: &RaftState, own: NodeHealth) {
+        let is_better = |id: &u64| is_worse(own, state.peers.health(*id));
         let since = |id| (id, self.better_since.get(&id).copied().unwrap_or(state.now.elapsed));
         self.better_since = state.membership.voters().filter(is_better).map(since).collect();
+        self.has_tried &= !self.better_since.is_empty();
+    }
+
+    /// True while this leader has a delay that would follow the leadership to any other voter.
+    pub(super) const fn carries_its_load(&self) -> bool {
+        self.inherited.is_excused()
     }
 
     pub(super) fn note_granted(&mut self, state: &RaftState) {
-        self.better_since.clear();
-        self.backoff.note_transfer(state.now.elapsed);
+        self.has_tried = true;
+        for since in self.better_since.values_mut() {
+            *since = state.now.elapsed;
+        }
     }
+}
+
+/// Like [`can_lead`](super::successors::can_lead), without the tests of time: to a late leader all voters seem late. The delay of a
+/// voter says whether its state machine keeps up.
+fn could_take_over(state: &RaftState, id: u64) -> bool {
+    let health = state.peers.health(id);
+    let is_leaving = state.membership.members.get(&id).is_none_or(|member| member.is_leaving);
+    let is_unfit = health.is_behind || health.is_disk_broken || health.is_stopping || is_leaving;
+    !is_unfit && state.peers.runs(id) && state.matched(id) >= state.indexes_ago(ELECTION_TICKS).committed
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::group::impairment::tests::impairment;
-    use crate::wire::health::NodeHealth;
+    use crate::wire::health::Impairment;
 
-    /// The tick of the first transfer of a leader with the first impairment, and its target.
-    fn transfer(impairments: [Option<Impairment>; 3]) -> Option<(u32, Wish)> {
+    fn leader_with_all_committed() -> RaftState {
         let mut state = RaftState::leader();
         let log = &mut state.raft.raft.raft_log;
         log.committed = log.last_index();
-        transfer_from(state, impairments)
+        state
     }
 
-    fn transfer_from(
+    /// The ticks and the wishes of a leader with the first impairment, whose transfers all fail.
+    fn wishes(
         mut state: RaftState,
-        [own, second, third]: [Option<Impairment>; 3],
-    ) -> Option<(u32, Wish)> {
+        impairments: [Option<Impairment>; 3],
+        sends_snapshot: bool,
+    ) -> Vec<(u32, Wish)> {
+        let [own, second, third] =
+            impairments.map(|impairment| NodeHealth { impairment, ..NodeHealth::good() });
         let mut impaired = Impaired::default();
-        (0..100).find_map(|tick| {
+        let wish_at = |tick| {
             state.pass(1);
-            for (id, impairment) in [(2, second), (3, third)] {
-                let applied = state.raft.raft.raft_log.committed;
-                state.hear(id, NodeHealth { applied, impairment, ..NodeHealth::good() });
-            }
-            Some((tick, impaired.tick(&state, own)?))
-        })
+            state.hear(2, second);
+            state.hear(3, third);
+            let wish = impaired.tick(&state, own, sends_snapshot)?;
+            impaired.note_granted(&state);
+            Some((tick, wish))
+        };
+        (0..400).filter_map(wish_at).collect()
+    }
+
+    fn transfer(impairments: [Option<Impairment>; 3]) -> Option<(u32, Wish)> {
+        wishes(leader_with_all_committed(), impairments, false).first().copied()
     }
 
     #[test]
@@ -102,15 +146,23 @@ mod tests {
         assert_eq!(transfer([slow, slow, healthy]), to(3));
         assert_eq!(transfer([cut_off, slow, healthy]), to(3));
         assert_eq!(transfer([cut_off, slow, cut_off]), to(2));
-        assert_eq!(transfer([slow, cut_off, impairment(0, 110)]), None);
-        assert_eq!(transfer([impairment(0, 90), healthy, healthy]), None);
+        assert_eq!(transfer([slow, cut_off, impairment(0, 190)]), None);
+        assert_eq!(transfer([impairment(0, 40), healthy, healthy]), None);
         assert_eq!(transfer([cut_off, None, None]), None, "an earlier release may be just as impaired");
     }
 
     #[test]
-    fn a_leader_that_commits_nothing_forces_the_transfer() {
+    fn a_transfer_is_forced_if_entries_wait_or_a_normal_one_has_failed() {
         let impairments = [impairment(1, 10), impairment(1, 10), impairment(0, 10)];
-        let forced = Some((WAIT_TICKS, Cause::Stuck.to(3)));
-        assert_eq!(transfer_from(RaftState::leader(), impairments), forced);
+        assert_eq!(wishes(RaftState::leader(), impairments, false)[0], (WAIT_TICKS, Cause::Stuck.to(3)));
+        let second = wishes(leader_with_all_committed(), impairments, false)[1];
+        assert_eq!(second, (2 * WAIT_TICKS, Cause::Stuck.to(3)));
+    }
+
+    #[test]
+    fn a_leader_that_sends_a_snapshot_yields_only_for_a_lasting_delay() {
+        let impairments = [impairment(0, 400), impairment(0, 400), impairment(0, 10)];
+        let first = wishes(leader_with_all_committed(), impairments, true)[0];
+        assert_eq!(first, (SNAPSHOT_WAIT_TICKS, Cause::Impairment.to(3)));
     }
 }

@@ -5,10 +5,10 @@
 //!
 //! | [`Cause`] | the leader … | stated in | first wait | the transfer |
 //! |---|---|---|---|---|
-//! | `Stuck` | is clearly more impaired than another voter, and has committed nothing for an election timeout | [`impaired`] | 15 ticks | is forced |
+//! | `Stuck` | is clearly more impaired than another voter, and entries have waited for an election timeout or a normal transfer has failed | [`impaired`] | 15 ticks | is forced |
 //! | `Stop` | stops, and has finished its calls | [`stop`](super::stop) | none | begins at once |
 //! | `Removal` | is to be removed | [`changes`](super::changes), [`conf_change_checks`](super::conf_change_checks) | none | begins at once |
-//! | `Stall` | has a state machine, a disk or a snapshot that does not keep up | [`stall`] | 1 s | begins at once |
+//! | `Stall` | accepts no more writes, or fails to provide a snapshot | [`stall`] | 1 s | begins at once |
 //! | `Impairment` | is clearly more impaired than another voter | [`impaired`] | 15 ticks | begins at once |
 //! | `Operator` | was asked to transfer, here or at a follower | [`operator`] | none | awaits a response |
 //! | `Retirement` | is a replica that the planner has retired | [`placement`](super::placement) | none | awaits a response |
@@ -32,6 +32,7 @@
 mod backoff;
 mod failback;
 mod impaired;
+mod inherited;
 mod operator;
 mod stall;
 pub(super) mod successors;
@@ -59,6 +60,15 @@ pub(super) enum Step {
     Transfer(u64),
     /// Makes this voter campaign although it lacks uncommitted entries of the leader. If it wins, those are lost.
     Force(u64),
+}
+
+/// What the followers need of a leader's snapshots and old entries.
+#[derive(Clone, Copy)]
+pub(super) struct Followers {
+    /// How long a follower has waited for those without any progress.
+    pub(super) hang_ticks: u64,
+    /// True while a follower waits for a snapshot, or receives one.
+    pub(super) await_snapshot: bool,
 }
 
 /// A wish that is granted, and whose transfer begins when the target responds to a heartbeat.
@@ -122,19 +132,18 @@ impl Leadership {
         step
     }
 
-    /// Decides on the highest of the wishes that grow with time. `own` is this member's health, and `hang_ticks` is how long a
-    /// follower has waited for a snapshot or for old entries. Only a shard has a `target`.
+    /// Decides on the highest of the wishes that grow with time. `own` is this member's health. Only a shard has a `target`.
     pub(super) fn tick(
         &mut self,
         state: &RaftState,
         own: NodeHealth,
-        hang_ticks: u64,
+        followers: Followers,
         target: Option<&Target>,
     ) -> Option<Step> {
         let wishes = [
-            self.stall.tick(state, own, hang_ticks),
-            self.impaired.tick(state, own.impairment),
-            self.failback.tick(state, own, target),
+            self.stall.tick(state, own, followers.hang_ticks),
+            self.impaired.tick(state, own, followers.await_snapshot),
+            self.failback.tick(state, own, target).filter(|_| !self.impaired.carries_its_load()),
         ];
         let highest = wishes.into_iter().flatten().max_by_key(|wish| wish.cause)?;
         self.decide(state, highest)
@@ -198,11 +207,11 @@ impl Leadership {
 fn log_transfer(state: &RaftState, cause: Cause, to: u64) {
     let url = state.membership.url_of(to);
     let reason = match cause {
-        Cause::Stuck => "is less impaired, and this member commits nothing",
+        Cause::Stuck => "is less impaired, and this member cannot send it all entries",
         Cause::Stop => "stays, and this member stops",
         Cause::Removal => "stays, and this member is removed",
         Cause::Stall => "keeps up, and this member does not",
-        Cause::Impairment => "is less impaired",
+        Cause::Impairment => "is less impaired or closer to a majority",
         Cause::Operator => "was named by an operator",
         Cause::Retirement => "stays, and this replica is retired",
         Cause::Preference => "is preferred",

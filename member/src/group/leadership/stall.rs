@@ -1,4 +1,4 @@
-//! A stalled leader would soon accept no writes, or let no member catch up, although another voter could.
+//! A stalled leader accepts no writes, or lets no member catch up, although another voter could.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,7 +10,6 @@ use crate::group::raft_state::RaftState;
 use crate::group::state_watch::HANG_TIME;
 use crate::group::warnings::Warning;
 use crate::group::wish::{Cause, Wish};
-use crate::limits::ELECTION_TICKS;
 use crate::rules::Rule;
 use crate::wire::health::NodeHealth;
 
@@ -37,8 +36,7 @@ impl Stall {
     /// `hang_ticks` is how long a follower has waited for a snapshot or for old entries.
     pub(super) fn tick(&mut self, state: &RaftState, own: NodeHealth, hang_ticks: u64) -> Option<Wish> {
         self.hangs = hang_ticks >> self.hang_transfers.min(u64::BITS - 1) >= state.ticks_in(HANG_TIME) as u64;
-        let is_stalled =
-            self.hangs || own.is_behind || own.applied < state.indexes_ago(ELECTION_TICKS).committed;
+        let is_stalled = self.hangs || own.is_behind;
         if is_stalled {
             self.backoff.note_trouble(state.now.elapsed);
         }

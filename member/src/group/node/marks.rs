@@ -6,7 +6,6 @@
 use raftring::raft_rs;
 
 use super::Node;
-use crate::group::impairment;
 use crate::rules::Rule;
 use crate::{Failure, Problem, StateMachine};
 
@@ -49,7 +48,7 @@ impl<S: StateMachine> Node<S> {
         let is_source = |id| {
             id != state.id()
                 && state.peers.responds(id)
-                && impairment::of(state, id).is_none_or(|it| !it.is_different)
+                && state.peers.health(id).impairment.is_none_or(|it| !it.is_different)
         };
         if shard.is_none() && state.is_leader() && !state.membership.voters().any(is_source) {
             problems.push(Problem::NoReplicaToCopy { shard });

@@ -4,12 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Node;
+use crate::group::problem::Problems;
 use crate::group::raft_state::Action;
 use crate::group::read_rounds::PublishedState;
 use crate::group::resource_limits::DiskTrouble;
 use crate::group::view::{self, View};
 use crate::group::wish::Cause;
-use crate::group::{app_versions, catch_up, impairment};
+use crate::group::{app_versions, catch_up, slow_members};
 use crate::rules::{Rule, mutant};
 use crate::wire::health::{
     CAN_LOSE_VOTER, CHECKS_TRANSFERS, HeartbeatMarks, NAMES_SUCCESSORS, NodeHealth, SHARD_IS_FULL,
@@ -39,21 +40,26 @@ impl<S: StateMachine> Node<S> {
         }
         // The view of a shard has no size of its log, because the registry has the sum of all logs.
         let log_bytes = self.driver.own_disk().map_or(0, |disk| disk.usage().kept);
-        let view = self.view(own, log_bytes);
+        let view = self.view(log_bytes);
         self.driver.publish(view);
     }
 
-    fn view(&self, own: NodeHealth, log_bytes: u64) -> View {
+    fn view(&self, log_bytes: u64) -> View {
         let state = &self.state;
         let raft = &state.raft.raft;
         let log = &raft.raft_log;
         let checkpoints = self.snapshots.checkpoints();
         let is_state_hung = self.state_watch.hangs(state);
-        let mut problems = impairment::slow_members(state, own.impairment);
+        // The coordinator of a member with shards finds its slow members and broken links.
+        let mut problems = if self.has_shards {
+            Problems::default()
+        } else {
+            slow_members::problems(state, self.health_tracker.meter())
+        };
         if is_state_hung {
-            problems.push(Problem::HungStateMachine(state.membership.url_of(state.id()).to_owned()));
+            problems.list.push(Problem::HungStateMachine(state.membership.url_of(state.id()).to_owned()));
         }
-        problems.extend(self.difference_problems());
+        problems.list.extend(self.difference_problems());
         View {
             membership: Arc::clone(&state.membership),
             role: raft.state,
@@ -78,7 +84,8 @@ impl<S: StateMachine> Node<S> {
             readiness: self.readiness.readiness(),
             is_hung: false,
             unready_shards: None,
-            problems,
+            problems: problems.list,
+            details: problems.details,
             last_durable_entry: (log.term(log.persisted).unwrap_or(0), log.persisted),
             shards: None,
             health_time: Duration::ZERO,

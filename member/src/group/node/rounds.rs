@@ -45,6 +45,9 @@ impl<S: StateMachine> raft_rs::Member for Node<S> {
             // The I/O thread has counted this response to a read round, which says nothing about its sender's health.
             return Ok(());
         }
+        if !self.trickle.admits(&message) {
+            return Ok(());
+        }
         if self.state.peers.note_received(&message, self.state.now) {
             if kind == MessageType::MsgHeartbeatResp {
                 let step = self.leadership.note_response(&self.state, from);

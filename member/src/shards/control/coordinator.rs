@@ -16,7 +16,7 @@ use super::context::Context;
 use super::edits::{Edit, Edits};
 use super::planner::{self, Plan, Situation};
 use super::removals::has_root_majority;
-use crate::group::delay::DelayMeter;
+use crate::error::lock;
 use crate::group::readiness::Readiness;
 use crate::group::time::Now;
 use crate::group::view::View;
@@ -24,7 +24,8 @@ use crate::limits::RECENT_TICKS;
 use crate::rules::Rule;
 use crate::shards::health::cluster_clock::ClusterClock;
 use crate::shards::health::cluster_view::{ClusterView, Findings};
-use crate::shards::health::impaired_members;
+use crate::shards::health::impaired_members::{self, SlowMembers};
+use crate::shards::health::lagging_members::{LaggingMembers, with_lagging_voters};
 use crate::shards::health::links::{self, BrokenLinks};
 use crate::shards::health::member_reports::MemberReports;
 use crate::shards::health::move_progress::{MoveTracker, StalledMoves};
@@ -38,7 +39,7 @@ use crate::shards::storage::files::Holdings;
 use crate::shards::storage::part::Part;
 use crate::shards::table::{Placed, Table};
 use crate::snapshot::base::MemberBase;
-use crate::wire::health::{Impairment, LeaderFitness};
+use crate::wire::health::LeaderFitness;
 use crate::wire::hello::Identity;
 use crate::wire::ids::{MemberId, ReplicaId};
 use crate::wire::report::{MemberReport, ReportedShardHealth};
@@ -77,14 +78,13 @@ pub(crate) struct Coordinator {
     reports: Arc<MemberReports>,
     /// The health at the last tick, while a link is broken.
     summary: Option<ReportedShardHealth>,
-    ticked_at: Option<Duration>,
     journal_hung_at: Option<Duration>,
-    delay: DelayMeter,
     clock: ClusterClock,
     comparison: Comparison,
     readiness: ReplicaReadiness,
     unreliable_links: UnreliableLinks,
     links: BrokenLinks,
+    lagging: LaggingMembers,
     moves: MoveTracker,
     silence: SilenceTracker,
     witness: Witness,
@@ -97,6 +97,13 @@ pub(crate) struct Coordinator {
     draining: Option<Drain>,
     /// The earliest time for the next removal from the root group.
     next_removal: Duration,
+}
+
+/// What the planner must steer around.
+struct Troubles<'a> {
+    impaired: &'a BTreeSet<MemberId>,
+    failing: &'a BTreeSet<MemberId>,
+    stalled: &'a StalledMoves,
 }
 
 /// When a plan was made, and from what.
@@ -148,14 +155,13 @@ impl Coordinator {
             report_timer: ReportTimer::default(),
             reports: Arc::default(),
             summary: None,
-            ticked_at: None,
             journal_hung_at: None,
-            delay: DelayMeter::new(config.election_timeout),
             clock: ClusterClock::default(),
             comparison: Comparison::default(),
             readiness,
             unreliable_links: UnreliableLinks::default(),
             links: BrokenLinks::default(),
+            lagging: LaggingMembers::default(),
             moves: MoveTracker::default(),
             silence: SilenceTracker::default(),
             witness: Witness::default(),
@@ -183,7 +189,7 @@ impl Coordinator {
 
     /// The driver calls this before each tick.
     pub(super) fn observe_links(&mut self, counters_of: impl Fn(MemberId) -> LinkCounters, now: Duration) {
-        self.unreliable_links.observe(&self.config, &self.reports, counters_of, now);
+        self.unreliable_links.observe(&self.config, self.own_id(), &self.reports, counters_of, now);
     }
 
     /// Returns the current health, and what the driver must do.
@@ -213,7 +219,6 @@ impl Coordinator {
         let reports = &Arc::new(registry.current_reports(&self.config, &root.membership, now.elapsed));
         self.reports = Arc::clone(reports);
 
-        self.measure_delay(registry, journal_hangs, now.elapsed);
         self.clock.review(reports, &root.membership, now);
         self.clock.note_root_leader(root.leader != raft::INVALID_ID, self.config.election_timeout, now);
         for shard in 0..registry.count() {
@@ -223,7 +228,9 @@ impl Coordinator {
         }
         self.comparison.review(table, registry, reports, now.elapsed);
         self.links.review(reports, &root.membership, self.config.election_timeout, now.elapsed);
-        let impaired = &impaired_members::impaired(reports, &self.links);
+        let slow = &self.slow_members(registry);
+        let impaired = &impaired_members::impaired(reports, slow, &self.links);
+        let lagging = &with_lagging_voters(table, reports);
         let mut stalled = self.moves.review(&self.config, table, reports, impaired, now.elapsed);
         let leads = root.role == StateRole::Leader
             && root.leader != raft::INVALID_ID
@@ -234,7 +241,9 @@ impl Coordinator {
             stalled = StalledMoves::default();
         }
         let stalled = &stalled;
-        self.replan(table, root, impaired, stalled, leads, now);
+        let failing = &impaired_members::failing(reports, impaired, lagging, stalled);
+        self.replan(table, root, Troubles { impaired, failing, stalled }, leads, now);
+        self.lagging.review(lagging, reports, self.config.tick(), now.elapsed);
         let context = Context {
             config: &self.config,
             own_id: self.own_id(),
@@ -266,6 +275,8 @@ impl Coordinator {
         let findings = Findings {
             plan: &self.plan,
             links: &self.links,
+            slow,
+            lagging: &self.lagging,
             wrong_clocks: self.clock.wrong_members(),
             stalled,
             unready: self.readiness.tick(&context),
@@ -281,10 +292,7 @@ impl Coordinator {
     /// What the last tick has found out about this member. `table` and `root` are the ones that this tick had.
     pub(crate) fn fitness(&self, table: &Table, root: &View) -> LeaderFitness {
         let unreachable = links::count_unreachable(self.own_id(), &self.reports, &root.membership);
-        LeaderFitness {
-            impairment: Impairment { unreachable, is_different: false, delay: self.delay.delay() },
-            leader_priority: self.leader_priority(table),
-        }
+        LeaderFitness { unreachable, leader_priority: self.leader_priority(table) }
     }
 
     /// A leaving member falls to the lowest priority in the cluster, so that it attracts no leadership.
@@ -304,18 +312,11 @@ impl Coordinator {
         self.journal_hung_at.is_some_and(|time| now <= time + self.config.tick() * RECENT_TICKS as u32)
     }
 
-    fn measure_delay(&mut self, registry: &ReplicaRegistry, journal_hangs: bool, now: Duration) {
-        let tick = self.config.tick();
-        let late_by =
-            self.ticked_at.replace(now).map_or(Duration::ZERO, |last| now.saturating_sub(last + tick));
-        if late_by > tick * RECENT_TICKS as u32 {
-            self.delay.note_pause(late_by);
-        }
-        // An fsync that hangs has no duration yet.
-        if journal_hangs {
-            self.delay.note_stall(self.config.election_timeout);
-        }
-        self.delay.tick(registry.take_syncs(), now);
+    /// The slow members, and what each one waits for.
+    fn slow_members(&self, registry: &ReplicaRegistry) -> SlowMembers {
+        let reported = self.reports.iter().filter_map(|(member, report)| Some((member.0, report.delay()?)));
+        let slow = lock(registry.meter()).slow_members(reported);
+        slow.into_iter().map(|(member, part)| (MemberId(member), part)).collect()
     }
 
     /// False while an earlier proposal of this version is probably still on its way.
@@ -336,7 +337,7 @@ impl Coordinator {
         let reliable = heard.filter(|member| !self.unreliable_links.contains(*member));
         let mut report = MemberReport {
             heard: BTreeSet::from_iter(reliable.chain([own])).into_iter().map(|id| id.0).collect(),
-            delay_micros: Some(self.delay.delay().as_micros() as u64),
+            delay_micros: Some(lock(registry.meter()).usual_waits().longest().as_micros() as u64),
             clock: Some(now.wall),
             agreed_time: self.clock.agreed_time(now),
             summary: self.summary.clone(),
@@ -426,13 +427,11 @@ impl Coordinator {
         &mut self,
         table: &Table,
         root: &View,
-        impaired: &BTreeSet<MemberId>,
-        stalled: &StalledMoves,
+        Troubles { impaired, failing, stalled }: Troubles<'_>,
         leads: bool,
         now: Now,
     ) {
         let reports = &self.reports;
-        let failing = &impaired_members::failing(table, reports, impaired, stalled);
         let timeouts =
             self.silence.review(&self.config, table, &root.membership, reports, failing, now.elapsed);
         let root_voters = root.membership.voters().count();

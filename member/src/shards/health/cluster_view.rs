@@ -5,12 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
-use super::impaired_members;
+use super::impaired_members::SlowMembers;
+use super::lagging_members::LaggingMembers;
 use super::links::BrokenLinks;
 use super::member_reports::MemberReports;
 use super::move_progress::StalledMoves;
 use super::reporter::ready_voters;
 use super::zones;
+use crate::group::problem::Problems;
 use crate::group::readiness::Unready;
 use crate::group::view::{ShardHealth, View};
 use crate::limits::RECENT_TICKS;
@@ -20,7 +22,7 @@ use crate::shards::registry::ReplicaRegistry;
 use crate::shards::table::{Row, Table};
 use crate::wire::ids::{MemberId, ReplicaId};
 use crate::wire::membership::{Membership, replica_context};
-use crate::wire::report::{NAMED_REPLICAS_MAX, ReportedShardHealth};
+use crate::wire::report::{MemberReport, NAMED_REPLICAS_MAX, ReportedShardHealth};
 use crate::{Config, MoveObstacle, Problem};
 
 /// The health of all shards at one tick of the coordinator.
@@ -30,7 +32,7 @@ pub(crate) struct ClusterView {
     /// True if every shard would keep its majority without any one of its voters.
     pub(crate) can_lose_voter: bool,
     pub(crate) reports: Arc<MemberReports>,
-    pub(crate) problems: Vec<Problem>,
+    problems: Problems,
     /// While a link is broken, the health as this member sees it by itself.
     pub(crate) summary: Option<ReportedShardHealth>,
     /// Why there is no first table.
@@ -46,6 +48,8 @@ pub(crate) struct ClusterView {
 pub(crate) struct Findings<'a> {
     pub(crate) plan: &'a Plan,
     pub(crate) links: &'a BrokenLinks,
+    pub(crate) slow: &'a SlowMembers,
+    pub(crate) lagging: &'a LaggingMembers,
     pub(crate) wrong_clocks: &'a [MemberId],
     pub(crate) stalled: &'a StalledMoves,
     pub(crate) unready: Option<Unready>,
@@ -171,7 +175,7 @@ impl ClusterView {
                 && health.under_replicated.is_empty()
                 && zones::root_survives_each(table, root, |member| reports.hears(member))
         });
-        self.problems.extend(problems);
+        self.problems.list.extend(problems);
     }
 
     /// Adds the health and the sizes of the shards to the root group's view, which then describes the whole member.
@@ -179,7 +183,8 @@ impl ClusterView {
         let is_recent = now <= self.time + root.tick * RECENT_TICKS as u32;
         root.can_lose_voter &= self.can_lose_voter && is_recent;
         root.shards = Some(Arc::clone(&self.health));
-        root.problems.extend_from_slice(&self.problems);
+        root.problems.extend_from_slice(&self.problems.list);
+        root.details.clone_from(&self.problems.details);
         root.problems.sort();
         root.problems.dedup();
         root.health_time = self.time;
@@ -222,26 +227,43 @@ impl ClusterView {
     }
 }
 
-fn problems(context: &Context<'_>, findings: &Findings<'_>) -> Vec<Problem> {
+fn problems(context: &Context<'_>, findings: &Findings<'_>) -> Problems {
+    let mut problems = late_members(context, findings);
+    problems.list.extend(other_problems(context, findings));
+    problems
+}
+
+/// Names each member that runs and is of little use once, by its most specific cause.
+fn late_members(Context { root, reports, .. }: &Context<'_>, findings: &Findings<'_>) -> Problems {
+    let url = |member: MemberId| root.membership.member_url(member);
+    let mut problems = Problems::default();
+    for &(one, other) in findings.links.all() {
+        problems.add_broken_link([url(one), url(other)]);
+    }
+    for member in root.membership.member_ids() {
+        let report = reports.of(member);
+        let has_other_cause = |report: &MemberReport| report.is_disk_full || !report.failed.is_empty();
+        if report.is_some_and(|report| report.is_disk_hung) {
+            problems.list.push(Problem::HungDisk(url(member).to_owned()));
+        } else if report.is_some_and(|report| report.is_state_hung) {
+            problems.list.push(Problem::HungStateMachine(url(member).to_owned()));
+        } else if let Some(part) = findings.slow.get(&member) {
+            problems.add_slow_member(url(member), *part);
+        } else if findings.lagging.contains(member)
+            && findings.links.count_at(member) == 0
+            && !report.is_some_and(has_other_cause)
+        {
+            problems.list.push(Problem::LaggingMember(url(member).to_owned()));
+        }
+    }
+    problems
+}
+
+fn other_problems(context: &Context<'_>, findings: &Findings<'_>) -> Vec<Problem> {
     let Context { table, root, reports, .. } = context;
     let url = |member: MemberId| root.membership.member_url(member).to_owned();
     let mut problems = differences(context);
-    for &(one, other) in findings.links.all() {
-        let mut urls = [url(one), url(other)];
-        urls.sort();
-        let [one, other] = urls;
-        problems.push(Problem::BrokenLink(one, other));
-    }
-    let slow = impaired_members::slow(reports);
     for (member, report) in reports.iter() {
-        if report.is_disk_hung {
-            problems.push(Problem::HungDisk(url(member)));
-        } else if slow.contains(&member) {
-            problems.push(Problem::SlowMember(url(member)));
-        }
-        if report.is_state_hung {
-            problems.push(Problem::HungStateMachine(url(member)));
-        }
         for failed in report.failed.iter().take(NAMED_REPLICAS_MAX) {
             let shard = failed.shard as u16;
             let url = url(member);
@@ -262,7 +284,9 @@ fn problems(context: &Context<'_>, findings: &Findings<'_>) -> Vec<Problem> {
             problems.push(Problem::FillingDisk(url(member)));
         }
     }
-    problems.extend(findings.wrong_clocks.iter().map(|member| Problem::WrongClock(url(*member))));
+    // The reports of a slow member may be so late that its clock seems to be behind.
+    let wrong_clocks = findings.wrong_clocks.iter().filter(|member| !findings.slow.contains_key(member));
+    problems.extend(wrong_clocks.map(|member| Problem::WrongClock(url(*member))));
     for &shard in &findings.stalled.shards {
         let has_other_cause = context.sources(shard).is_some_and(|sources| sources.lack_source(None));
         if let Some(target) = table.row(shard).and_then(Row::joining_home).filter(|_| !has_other_cause) {

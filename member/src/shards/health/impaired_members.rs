@@ -1,29 +1,31 @@
 //! Finds the members that run, and that should get no new replicas or must lose theirs.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::links::BrokenLinks;
 use super::member_reports::MemberReports;
 use super::move_progress::StalledMoves;
-use crate::group::impairment::slow_among;
+use crate::group::delay::blame::Part;
 use crate::rules::Rule;
-use crate::shards::table::Table;
 use crate::wire::ids::MemberId;
 
 /// One broken link makes no member impaired, because each of its ends can still follow the leaders at the other members.
 const BROKEN_LINKS_MIN: usize = 2;
 
-pub(super) fn slow(reports: &MemberReports) -> Vec<MemberId> {
-    slow_among(reports.iter().filter_map(|(member, report)| Some((member, report.delay()?))).collect())
-}
+/// The slow members, each with what it waits for if it says so.
+pub(crate) type SlowMembers = BTreeMap<MemberId, Option<Part>>;
 
 /// The members that are slow, whose state machine hangs, or that have broken links to at least half of the others. They get a new
 /// replica only in a repair, and only if no other member can take it.
-pub(crate) fn impaired(reports: &MemberReports, links: &BrokenLinks) -> BTreeSet<MemberId> {
+pub(crate) fn impaired(
+    reports: &MemberReports,
+    slow: &SlowMembers,
+    links: &BrokenLinks,
+) -> BTreeSet<MemberId> {
     if !Rule::ImpairedMemberIsAvoided.holds() {
         return BTreeSet::new();
     }
-    let mut members = BTreeSet::from_iter(slow(reports));
+    let mut members = BTreeSet::from_iter(slow.keys().copied());
     let broken_min = BROKEN_LINKS_MIN.max(reports.iter().count() / 2);
     for (member, report) in reports.iter() {
         if report.is_state_hung || links.count_at(member) >= broken_min {
@@ -36,33 +38,24 @@ pub(crate) fn impaired(reports: &MemberReports, links: &BrokenLinks) -> BTreeSet
 /// The members that are of no more use than dead ones: their disk hangs, or they are impaired and fail to keep a replica up to date.
 /// They become absent if that lasts for `replace_after`.
 pub(crate) fn failing(
-    table: &Table,
     reports: &MemberReports,
     impaired: &BTreeSet<MemberId>,
+    lagging: &BTreeSet<MemberId>,
     stalled: &StalledMoves,
 ) -> BTreeSet<MemberId> {
     if !Rule::FailingMemberIsReplaced.holds() {
         return BTreeSet::new();
     }
     let hung = reports.iter().filter(|(_, report)| report.is_disk_hung).map(|(member, _)| member);
-    let fails =
-        |member: &MemberId| stalled.avoided.contains(member) || has_lagging_voter(table, reports, *member);
+    let fails = |member: &MemberId| stalled.avoided.contains(member) || lagging.contains(member);
     hung.chain(impaired.iter().copied().filter(fails)).collect()
-}
-
-/// Only the shards whose majority keeps up count. A write that hangs at all replicas is the fault of no member.
-fn has_lagging_voter(table: &Table, reports: &MemberReports, member: MemberId) -> bool {
-    table.shards.iter().zip(0..).any(|(row, shard)| {
-        let Some(leader) = reports.leader_report(shard).filter(|it| it.has_majority()) else { return false };
-        let mut replicas = row.replicas.iter().filter(|replica| replica.home == member);
-        replicas.any(|replica| leader.has_voter(replica.id) && !leader.is_ready(replica.id))
-    })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::shards::table::Row;
+    use crate::shards::health::lagging_members::with_lagging_voters;
+    use crate::shards::table::{Row, Table};
     use crate::shards::test_support::reports;
     use crate::wire::report::{LeaderReport, MemberReport};
 
@@ -78,9 +71,12 @@ mod tests {
             MemberReport::default(),
             MemberReport { is_state_hung: true, ..MemberReport::default() },
         ]);
-        let impaired = impaired(&reports, &BrokenLinks::default());
+        let impaired = impaired(&reports, &SlowMembers::new(), &BrokenLinks::default());
         assert_eq!(impaired, BTreeSet::from([MemberId(3)]));
-        failing(&table, &reports, &impaired, &StalledMoves::default()).iter().map(|id| id.0).collect()
+        failing(&reports, &impaired, &with_lagging_voters(&table, &reports), &StalledMoves::default())
+            .iter()
+            .map(|id| id.0)
+            .collect()
     }
 
     #[test]

@@ -9,6 +9,7 @@
 //! | [`member_reports`] | keeps the last report of each member |
 //! | [`links`] | finds the broken links |
 //! | [`impaired_members`], [`silence`] | find the members that get no replicas, and those that lose theirs |
+//! | [`lagging_members`] | finds the members that keep shards under-replicated for long |
 //! | [`move_progress`] | finds the replica moves that make no progress |
 //! | [`cluster_clock`] | finds the time on which the members agree, and the wrong clocks |
 //! | [`zones`] | finds out whether the cluster would survive the loss of a zone |
@@ -18,6 +19,7 @@
 pub(crate) mod cluster_clock;
 pub(crate) mod cluster_view;
 pub(crate) mod impaired_members;
+pub(crate) mod lagging_members;
 pub(crate) mod links;
 pub(crate) mod member_reports;
 pub(crate) mod move_progress;

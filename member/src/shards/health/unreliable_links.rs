@@ -10,6 +10,7 @@ use super::member_reports::MemberReports;
 use crate::Config;
 use crate::rules::Rule;
 use crate::wire::ids::MemberId;
+use crate::wire::report::MemberReport;
 
 /// A timeout counts if the member has been heard for this long, which is the transport's read timeout. Otherwise the member may have
 /// been paused or cut off as a whole.
@@ -51,6 +52,7 @@ impl UnreliableLinks {
     pub(crate) fn observe(
         &mut self,
         config: &Config,
+        own: MemberId,
         reports: &MemberReports,
         counters_of: impl Fn(MemberId) -> LinkCounters,
         now: Duration,
@@ -61,10 +63,16 @@ impl UnreliableLinks {
         }
         self.observed_at = now;
         self.contacts.retain(|member, _| reports.hears(*member));
+        let receives = |member| reports.of(member).is_some_and(MemberReport::receives_snapshot);
         for (member, _) in reports.iter() {
             let counters = counters_of(member);
             let new = Contact { heard_since: now, counters, lost_probes_in_row: 0, timed_out_at: None };
-            self.contacts.entry(member).or_insert(new).update(counters, now);
+            let contact = self.contacts.entry(member).or_insert(new);
+            // A snapshot that arrives proves both dials and large packets, and it may fill a slow link so that probes time out.
+            if receives(member) || receives(own) {
+                contact.counters = counters;
+            }
+            contact.update(counters, now);
         }
     }
 
@@ -94,14 +102,19 @@ impl Contact {
 mod tests {
     use super::*;
     use crate::shards::test_support::{config, reports};
-    use crate::wire::report::MemberReport;
 
     /// Member 1 is heard from the start. Returns the seconds at which it is unreliable, of those at which this member runs.
     fn unreliable(seconds: impl Iterator<Item = u64>, counters: impl Fn(u64) -> LinkCounters) -> Vec<u64> {
         let heard = reports([MemberReport::default()]);
         let mut links = UnreliableLinks::default();
         let is_unreliable = |second: &u64| {
-            links.observe(&config(), &heard, |_| counters(*second), Duration::from_secs(*second));
+            links.observe(
+                &config(),
+                MemberId(2),
+                &heard,
+                |_| counters(*second),
+                Duration::from_secs(*second),
+            );
             links.contains(MemberId(1))
         };
         seconds.filter(is_unreliable).collect()

@@ -71,6 +71,7 @@ impl<S: Sharded> RunningReplica<S> {
             driver: driver.for_node(),
             shared_reads: Arc::clone(&shared_reads),
             progress: Arc::clone(&progress),
+            meter: Arc::clone(context.registry().meter()),
             volume_bytes: context.registry().volume_bytes(),
         };
         let config = Config { logger, ..context.config().clone() };

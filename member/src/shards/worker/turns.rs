@@ -9,6 +9,7 @@ use raftring::raft_rs::Ticker;
 use super::context::WorkerContext;
 use super::shard_state::ShardState;
 use super::traffic::{Outputs, ShardEvent, WorkerInput};
+use crate::error::lock;
 use crate::group::time::Now;
 use crate::limits::ELECTION_TICKS;
 use crate::rules::Rule;
@@ -91,8 +92,10 @@ impl<S: Sharded> Worker<S> {
         for input in inputs {
             self.handle(input, now)?;
         }
+        let late_by = now.elapsed.saturating_sub(self.next_tick());
         let has_ticked = self.ticker.take_tick(now.elapsed);
         if has_ticked {
+            lock(self.context.registry().meter()).note_late_turn(late_by);
             self.tick(is_connected);
         }
         if self.context.journal_hangs() {

@@ -181,9 +181,10 @@ fn a_rolling_restart_gives_no_shard_to_a_member_that_has_just_started() {
             let life = world.machines[at].life;
             world.stop(at);
             world.run_until(|world| world.machines[at].life != life)?;
-            world.run_until_healthy()?;
-            world.run_for(2 * SECOND)?;
+            world.run_until(|world| world.is_running(at))?;
+            world.run_for(8 * SECOND)?;
             check(world.led()[at] == 0, || format!("the leaders are {:?}", world.led()))?;
+            world.run_until_healthy()?;
         }
         check(world.counts.unknown == 0, || "a write has an unknown outcome".into())?;
         world.run_until_leaders_are_even()?;

@@ -96,6 +96,7 @@ impl World<'_> {
 
     pub(super) fn write_padded(&mut self, at: usize, shard: u16, term: Option<u64>, padding: usize) {
         let id = self.next_number();
+        self.stopwatch.begin(id, self.now);
         self.cluster.histories[usize::from(shard)].origins.insert(id, self.machines[at].life);
         let version = self.process(at).view().membership.app_version as u16;
         self.cluster.histories[usize::from(shard)]
@@ -187,6 +188,7 @@ impl World<'_> {
             *self.cluster.flawed_answers.entry(at).or_default() += flawed;
         }
         for (shard, kind, id, answer) in answered {
+            let answer = self.timed(id, answer);
             self.check_answer(at, shard, kind, id, answer)?;
         }
         Ok(())

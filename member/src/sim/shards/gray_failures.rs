@@ -221,14 +221,30 @@ fn the_move_of_a_growing_shard_is_given_up_if_its_snapshots_keep_failing() {
 #[test]
 #[ignore = "long"]
 fn a_member_with_long_pauses_is_named_between_them() {
-    assert_needs(&[Rule::LongPausesAreRemembered], Shape::SPREAD, |world| {
+    assert_needs(&[Rule::ImpairedMemberStaysFollower], Shape::SPREAD, |world| {
         for _ in 0..3 {
             world.machines[1].paused_until = world.now + 3 * SECOND;
-            world.advance_to(world.now + 9 * SECOND)?;
+            world.advance_to(world.now + 18 * SECOND)?;
         }
         let is_named = world.problems().into_iter().eq([Problem::SlowMember(world.url(1))]);
         check(is_named && world.led()[1] == 0, || format!("{:?} {}", world.problems(), world.describe()))?;
         world.run_until(|world| world.led()[1] > 0)
+    });
+}
+
+/// The replica takes no entries, as after a loss of its packets alone, so no part of its member is late.
+#[test]
+#[ignore = "long"]
+fn a_member_that_keeps_a_shard_under_replicated_is_named_until_it_keeps_up() {
+    assert_needs(&[Rule::LaggingMemberIsNamed], Shape::SPREAD, |world| {
+        let lagging = world.homes_of(0)[2];
+        world.network.shard_cuts.insert((lagging, 0), world.now + 40 * SECOND);
+        world.run_for(25 * SECOND)?;
+        check(world.problems().is_empty(), || format!("{:?} is named early", world.problems()))?;
+        world.run_for(12 * SECOND)?;
+        let is_named = world.problems().into_iter().eq([Problem::LaggingMember(world.url(lagging))]);
+        check(is_named, || format!("{:?}", world.problems()))?;
+        world.run_until_healthy()
     });
 }
 

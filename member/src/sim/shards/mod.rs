@@ -25,6 +25,7 @@ mod full_disks;
 mod gray_failures;
 mod health;
 mod impairments;
+mod late;
 mod losses;
 mod mishaps;
 mod moves;
@@ -49,6 +50,7 @@ mod threads;
 
 use std::collections::BTreeMap;
 use std::io;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use raftring::{Message, SnapshotStatus};
@@ -72,6 +74,7 @@ use super::world::{Handled, SECOND};
 use super::{Broken, SimDir};
 use crate::apply::applier::StateView;
 use crate::disk::Dir as _;
+use crate::group::delay::SharedMeter;
 use crate::shards::storage::files::ROOT;
 use crate::shards::table::Root;
 use crate::wire::ids::{MemberId, ReplicaId};
@@ -162,6 +165,10 @@ impl Cluster for WithShards {
 
     fn open(world: &mut World<'_>, at: usize) -> Result<(), Failure> {
         world.open_shards(at)
+    }
+
+    fn meter(machine: &Machine) -> SharedMeter {
+        Arc::clone(machine.app.process.as_ref().expect("the process runs").router.registry().meter())
     }
 
     fn new_state(machine: &Machine) -> Root {

@@ -11,6 +11,7 @@ use super::process::State;
 use super::state::ShardList;
 use super::{ShardsEvent, World};
 use crate::apply::applier::Outcome;
+use crate::apply::work::Work;
 use crate::error::{catching, lock};
 use crate::group::ports::Input;
 use crate::group::reads::Reader;
@@ -100,7 +101,11 @@ impl World<'_> {
     pub(super) fn wake_thread(&mut self, at: usize, thread: Thread) {
         if self.member(at).due.insert(thread) {
             let within = if matches!(thread, Thread::Journal | Thread::Logs) { self.sync_time } else { MS };
-            let delay = if thread == Thread::Journal { self.machines[at].sync_delay(self.now) } else { 0 };
+            let delay = match thread {
+                Thread::Journal => self.machines[at].sync_delay(self.now),
+                Thread::State(_) => self.machines[at].apply_time,
+                _ => 0,
+            };
             let time = self.now + delay + 1 + self.random(within);
             self.schedule(time, at, Event::Own(ShardsEvent::Run(thread)));
         }
@@ -276,7 +281,7 @@ impl World<'_> {
     fn write_journal(&mut self, at: usize) -> Handled {
         let generation = generation_bytes(self.machines[at].config.log_bytes);
         let router = Arc::clone(self.router(at));
-        router.registry().note_sync(self.sync_duration(at));
+        lock(router.registry().meter()).note_sync(self.sync_duration(at));
         let member = self.member(at);
         let bytes_before = member.journal.kept_bytes();
         let is_filed = member.log_tasks.is_empty();
@@ -405,6 +410,13 @@ impl World<'_> {
         };
         let work = queue.take_work();
         self.history_of(at, shard).entries(&work)?;
+        // The task has waited for its first entry, and the next task waits for the others.
+        let entries = work.iter().filter(|work| matches!(work, Work::Apply(..))).count() as u64;
+        let machine = &mut self.machines[at];
+        if machine.apply_time > 0 {
+            let until = self.now + entries.saturating_sub(1) * machine.apply_time;
+            machine.app.hangs_until.insert(Thread::State(shard), until);
+        }
 
         applier.state.1 = if self.machines[at].app.differs == Some(shard) { at as u8 + 1 } else { 0 };
         let state = self.state(at, shard);

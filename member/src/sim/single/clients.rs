@@ -109,6 +109,7 @@ impl World<'_> {
     pub(super) fn write(&mut self, at: usize, padding: usize, term: Option<u64>) {
         let id = self.next_number();
         let (reply, pending) = begin();
+        self.stopwatch.begin(id, self.now);
         self.history.origins.insert(id, self.machines[at].life);
         let version =
             self.machines[at].process.as_ref().map_or(0, |it| it.view().progress.app_version() as u16);
@@ -169,7 +170,7 @@ impl World<'_> {
     /// `None` while there is none.
     fn check_answer(&mut self, at: usize, call: &mut Call) -> Option<Result<(), Broken>> {
         Some(match call {
-            Call::Write(id, pending) => match poll(pending)? {
+            Call::Write(id, pending) => match self.timed(*id, poll(pending)?) {
                 Ok(position) => {
                     self.machines[at].app.served[0] = *id;
                     self.acknowledged(*id, position)

@@ -12,6 +12,7 @@ mod clients;
 mod differences;
 mod faults;
 mod files;
+mod late;
 mod liveness;
 mod mishaps;
 mod operations;
@@ -95,8 +96,9 @@ impl Cluster for Single {
     type Event = ReadAtOnce;
     type Fault = SingleFault;
 
-    fn deadline(_: u64) -> u64 {
-        END
+    /// The runs of `late` go on for longer, in short steps.
+    fn deadline(now: u64) -> u64 {
+        END.max(now + 2 * SECOND)
     }
 
     fn group_dir(dir: &SimDir) -> SimDir {

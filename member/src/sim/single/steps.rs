@@ -16,6 +16,7 @@ use crate::apply::applier::{Applier, Outcome};
 use crate::apply::progress::Position;
 use crate::apply::work::{Caller, Work};
 use crate::cluster::open::{self, Start};
+use crate::group::delay::DelayMeter;
 use crate::group::ports::Input;
 use crate::group::time::Now;
 use crate::limits::{Limits, PROTOCOL};
@@ -61,7 +62,14 @@ impl Leader {
         Limits::SMALLEST.set();
         let dir = SimDir::default();
         let start = Start::bootstrap(&dir, &config(&[]), 1, 1, List::default()).expect("a cluster");
-        let process = Process::start(&config(listed), &dir, start, Now::default()).expect("a member");
+        let process = Process::start(
+            &config(listed),
+            &dir,
+            start,
+            DelayMeter::shared(config(listed).tick()),
+            Now::default(),
+        )
+        .expect("a member");
         let mut leader = Self { process, dir, now: Now::default() };
         leader.turn().expect("it leads");
         leader.input(Input::Join(Joiner::new(&Config::new("steps", URLS[1], URLS), 2)));

@@ -13,6 +13,7 @@ use raftring::raft_rs::{SaveThread, from_raft_rs};
 
 use super::appliers::Appliers;
 use crate::disk::{Dir as _, reserve};
+use crate::error::lock;
 use crate::group::ports::Input;
 use crate::shards::router::Router;
 use crate::shards::storage::disk_tasks::{LogPorts, LogTask, NextCommit, tick_logs};
@@ -41,7 +42,7 @@ pub(super) fn start_journal<S: Sharded>(
             let _ = logs.send(task);
         };
         let written = commit.write(&mut journal, &router, submit);
-        router.registry().note_sync(began.elapsed());
+        lock(router.registry().meter()).note_sync(began.elapsed());
         written.map_err(|error| {
             let copy = io::Error::new(error.kind(), error.to_string());
             router.check(Err(error.into()));

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use raftring::raft_rs::Inbox;
 use raftring::{Message, Origin, Raft, Responder, SinkError, SnapshotSink, SnapshotStatus};
 
+use crate::group::delay::SharedMeter;
 use crate::group::time::Now;
 use crate::group::view::View;
 use crate::shards::registry::ReplicaRegistry;
@@ -141,6 +142,10 @@ impl<S: Sharded> ShardHooks for Runtime<S> {
 
     fn report_refused(&self, member: raftring::MemberId) {
         self.router.note_refused(MemberId(member.0));
+    }
+
+    fn meter(&self) -> SharedMeter {
+        Arc::clone(self.router.registry().meter())
     }
 
     fn amend(&self, view: &mut View) {

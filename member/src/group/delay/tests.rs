@@ -1,0 +1,129 @@
+//! Three meters, whose echoes take the times that a test chooses.
+
+use super::*;
+use crate::error::lock;
+
+const TICK: Duration = Duration::from_millis(100);
+const MEMBERS: [u64; 3] = [1, 2, 3];
+
+struct Meters {
+    meters: [SharedMeter; 3],
+    now: Duration,
+    echoes: usize,
+}
+
+fn start(member: u64, start: u64) -> SharedMeter {
+    let mut membership = Membership::bootstrap(1, "http://m1:1", &[]);
+    for id in [2, 3] {
+        membership.add(id, &format!("http://m{id}:1"));
+        membership.promote(id);
+    }
+    let meter = DelayMeter::shared(TICK);
+    lock(&meter).set_members(member, start, &membership);
+    meter
+}
+
+impl Meters {
+    fn new() -> Self {
+        Self { meters: MEMBERS.map(|member| start(member, 1)), now: Duration::ZERO, echoes: 0 }
+    }
+
+    fn of(&self, member: u64) -> std::sync::MutexGuard<'_, DelayMeter> {
+        lock(&self.meters[member as usize - 1])
+    }
+
+    /// `round_trip_ms` gets the two ends of a link, the lower one first. It returns `None` if the link is down.
+    fn run(&mut self, seconds: u32, round_trip_ms: impl Fn(u64, u64) -> Option<u64>) {
+        for _ in 0..10 * seconds {
+            self.now += TICK;
+            for from in MEMBERS {
+                let Round { request, members } = self.of(from).tick(self.now, self.now);
+                self.echoes += members.len();
+                for to in members {
+                    let took = round_trip_ms(from.min(to), from.max(to)).map(Duration::from_millis);
+                    let request = EchoRequest::of_bytes(&request).expect("an echo");
+                    let outcome = took.map(|_| self.of(to).respond(request)).ok_or(RequestError::NoLink);
+                    self.of(from).note_echo(to, outcome, self.now + took.unwrap_or_default());
+                }
+            }
+        }
+    }
+
+    /// The excess and the distance of a member, in milliseconds.
+    fn delay(&self, member: u64) -> (u128, u128) {
+        let delay = self.of(member).delay_with(MEMBERS.into_iter().filter(|other| *other != member));
+        (delay.excess.as_millis(), delay.distance.unwrap_or_default().as_millis())
+    }
+
+    fn slow(&self) -> Vec<(u64, Option<Part>)> {
+        self.of(1).slow_members([].into_iter())
+    }
+
+    fn cut_off(&self) -> [Vec<u64>; 3] {
+        MEMBERS.map(|member| self.of(member).cut_off_members(10 * TICK).collect())
+    }
+}
+
+#[test]
+fn a_round_trip_is_a_distance_if_it_was_never_shorter() {
+    let far_third = |_, other| Some(if other == 3 { 80 } else { 2 });
+    let mut meters = Meters::new();
+    meters.run(10, far_third);
+    assert_eq!((meters.delay(1), meters.delay(3), meters.slow()), ((0, 2), (0, 80), vec![]));
+
+    let mut meters = Meters::new();
+    meters.run(10, |_, _| Some(2));
+    meters.run(10, far_third);
+    assert_eq!((meters.delay(1), meters.delay(3)), ((0, 2), (77, 2)));
+    assert_eq!(meters.slow(), [(3, Some(Part::Network))]);
+}
+
+#[test]
+fn a_member_that_was_late_is_no_longer_named_and_still_suspect() {
+    let mut meters = Meters::new();
+    meters.run(10, |_, _| Some(2));
+    meters.run(10, |_, other| Some(if other == 3 { 80 } else { 2 }));
+    meters.run(40, |_, _| Some(2));
+    assert_eq!((meters.delay(3), meters.slow()), ((77, 2), vec![]));
+    meters.run(30, |_, _| Some(2));
+    assert_eq!(meters.delay(3), (0, 2));
+}
+
+#[test]
+fn both_ends_count_a_broken_link_and_no_member_counts_one_that_is_down() {
+    let mut meters = Meters::new();
+    meters.run(10, |_, _| Some(2));
+    for _ in 0..10 {
+        meters.run(1, |_, other| (other != 3).then_some(2));
+        assert_eq!(meters.cut_off(), [[0_u64; 0]; 3]);
+    }
+    let mut meters = Meters::new();
+    meters.run(10, |_, _| Some(2));
+    meters.run(5, |one, other| ((one, other) != (1, 2)).then_some(2));
+    assert_eq!(meters.cut_off(), [vec![2], vec![1], vec![]]);
+}
+
+#[test]
+fn a_rolling_restart_makes_no_member_late() {
+    let mut meters = Meters::new();
+    meters.run(10, |_, _| Some(2));
+    for member in [2, 3] {
+        meters.run(6, |one, other| (one != member && other != member).then_some(2));
+        meters.meters[member as usize - 1] = start(member, 2);
+        meters.run(2, |_, _| Some(2));
+    }
+    assert_eq!(MEMBERS.map(|member| meters.delay(member)), [(0, 2); 3]);
+}
+
+#[test]
+fn idle_members_send_few_echoes_until_one_of_them_has_writes() {
+    let mut meters = Meters::new();
+    meters.run(10, |_, _| Some(2));
+    meters.echoes = 0;
+    meters.run(30, |_, _| Some(2));
+    assert_eq!(meters.echoes, 6 * 10);
+    meters.of(1).note_load();
+    meters.echoes = 0;
+    meters.run(1, |_, _| Some(2));
+    assert!(meters.echoes > 6 * 8, "{}", meters.echoes);
+}

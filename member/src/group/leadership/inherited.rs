@@ -1,0 +1,75 @@
+//! Notices a delay that has come with the leadership, so that a group under heavy load does not flee from member to member.
+//!
+//! A late leader cannot tell its load from a fault, so it yields. If its successor then becomes as late, the load is to blame, and
+//! the successor stays.
+
+use std::time::Duration;
+
+use raft::INVALID_ID;
+
+use crate::group::delay::is_far_longer;
+use crate::group::raft_state::RaftState;
+use crate::limits::ELECTION_TICKS;
+use crate::rules::Rule;
+use crate::wire::health::NodeHealth;
+
+/// A delay that begins later than this many ticks after the election has not come with it.
+const ONSET_TICKS: u32 = 10 * ELECTION_TICKS as u32;
+
+#[derive(Default)]
+pub(super) struct InheritedDelay {
+    /// The last other leader that this member has followed.
+    predecessor: u64,
+    election: Option<Election>,
+    is_excused: bool,
+}
+
+struct Election {
+    time: Duration,
+    /// This member's delay before it led.
+    own_delay: Duration,
+    /// The longest delay that the predecessor has reported since.
+    former_delay: Duration,
+    is_inherited: bool,
+}
+
+fn excess(health: NodeHealth) -> Duration {
+    health.impairment.map_or(Duration::ZERO, |it| it.delay.excess)
+}
+
+impl InheritedDelay {
+    /// Returns [`Self::is_excused`].
+    pub(super) fn tick(&mut self, state: &RaftState, own: NodeHealth) -> bool {
+        let leader = state.raft.raft.leader_id;
+        if !state.is_leader() {
+            let predecessor = if leader == INVALID_ID { self.predecessor } else { leader };
+            *self = Self { predecessor, ..Self::default() };
+            return false;
+        }
+        let now = state.now.elapsed;
+        let own = excess(own);
+        let election = self.election.get_or_insert(Election {
+            time: now,
+            own_delay: own,
+            former_delay: Duration::ZERO,
+            is_inherited: false,
+        });
+        let is_new = now < election.time + state.tick * ONSET_TICKS;
+        if is_new {
+            election.former_delay = election.former_delay.max(excess(state.peers.health(self.predecessor)));
+        }
+        let Election { own_delay, former_delay, .. } = *election;
+        election.is_inherited |= is_new && is_far_longer(former_delay, own_delay) && own >= former_delay / 2;
+        // The load has ended if the delay is back near where it was.
+        election.is_inherited &= own >= former_delay / 4;
+        self.is_excused = election.is_inherited
+            && !is_far_longer(own, former_delay)
+            && Rule::InheritedDelayIsExcused.holds();
+        self.is_excused
+    }
+
+    /// True while this leader has about the delay that made its predecessor yield, and has had it since its election.
+    pub(super) const fn is_excused(&self) -> bool {
+        self.is_excused
+    }
+}

@@ -1,0 +1,140 @@
+//! One case for each rule about late members. Each passes, and fails without its rule.
+
+use super::load::Load;
+use super::scales::{Direction, Lateness, byte_nanos};
+use super::{Build, Subject, in_regions};
+use crate::Problem;
+use crate::rules::Rule;
+use crate::sim::Broken;
+use crate::sim::counts::Counts;
+use crate::sim::history::check;
+use crate::sim::network::Cut;
+use crate::sim::sweeps::without;
+use crate::sim::world::{FOR_EVER, MS, SECOND, World};
+
+/// These writes need about 700 kbit/s of a leader's uplink, and a fifth of that at a follower.
+const WRITES_PER_SECOND: u64 = 20;
+const WRITE_BYTES: usize = 2 << 10;
+const NARROW: u64 = 500_000;
+
+/// The seed gives three members.
+const SEED: u64 = 1;
+
+/// Runs a case in one data centre, with the machine that leads the first group.
+#[track_caller]
+fn assert_needs<C: Subject>(
+    rule: Rule,
+    build: Build<C>,
+    prepare: impl Fn(&mut World<'_, C>),
+    case: impl Fn(&mut World<'_, C>, &mut Load, usize) -> Result<(), Broken>,
+) {
+    let run = || {
+        let mut counts = Counts::default();
+        let world = &mut build(SEED, &mut counts);
+        world.network.tcp = Some(in_regions(&mut |_| 0, MS, MS));
+        prepare(world);
+        C::start(world)?;
+        let mut load = Load::new(SEED, C::members(world), WRITES_PER_SECOND, 16);
+        load.run(world, 15 * SECOND)?;
+        let (_, leader) = C::leaders(world)[0].ok_or("no leader")?;
+        case(world, &mut load, leader)
+    };
+    assert_eq!(run(), Ok(()));
+    assert!(without(rule, run).is_err(), "{rule:?} is not noticed");
+}
+
+fn prefer_first<C: Subject>(world: &mut World<'_, C>) {
+    world.machines[0].config.leader_priority = 1;
+}
+
+fn first_leader<C: Subject>(world: &World<'_, C>) -> (u64, Option<usize>) {
+    C::leaders(world)[0].map_or((0, None), |(term, at)| (term, Some(at)))
+}
+
+pub(in crate::sim) fn a_preferred_member_behind_a_narrow_uplink_leads_ever_more_seldom<C: Subject>(
+    build: Build<C>,
+) {
+    assert_needs(Rule::LateMemberStaysSuspect, build, prefer_first, |world, load, late| {
+        load.callers.retain(|at| *at != late);
+        load.write_bytes = WRITE_BYTES;
+        load.hot_percent = 100;
+        Lateness::Bandwidth(Direction::Out, NARROW).begin(world, late);
+        load.run(world, 10 * SECOND)?;
+        let (term, _) = first_leader(world);
+        let mut terms = Vec::new();
+        for _ in 0..3 {
+            load.run(world, 50 * SECOND)?;
+            terms.push(first_leader(world).0 - term);
+        }
+        check(terms == [0, 2, 2], || format!("the terms grow by {terms:?}"))
+    });
+}
+
+pub(in crate::sim) fn a_hot_group_moves_once<C: Subject>(build: Build<C>) {
+    assert_needs(
+        Rule::InheritedDelayIsExcused,
+        build,
+        |_| {},
+        |world, load, _| {
+            let (term, _) = first_leader(world);
+            for line in &mut world.network.tcp.as_mut().ok_or("no lines")?.uplinks {
+                line.byte_nanos = byte_nanos(NARROW);
+            }
+            load.write_bytes = WRITE_BYTES;
+            load.hot_percent = 100;
+            load.run(world, 120 * SECOND)?;
+            let moves = first_leader(world).0 - term;
+            check(moves <= 1, || format!("it moves {moves} times"))
+        },
+    );
+}
+
+pub(in crate::sim) fn a_distant_member_leads_if_it_is_preferred<C: Subject>(build: Build<C>) {
+    let prepare = |world: &mut World<'_, C>| {
+        prefer_first(world);
+        let distances = &mut world.network.tcp.as_mut().expect("lines").distances;
+        for other in 1..distances.len() {
+            distances[0][other] = 75 * MS;
+            distances[other][0] = 75 * MS;
+        }
+    };
+    assert_needs(Rule::PriorityOutranksDistance, build, prepare, |world, load, _| {
+        load.run(world, 30 * SECOND)?;
+        check(first_leader(world).1 == Some(0) && C::problems(world).is_empty(), || world.describe())
+    });
+}
+
+pub(in crate::sim) fn a_leader_that_cannot_even_yield_is_replaced<C: Subject>(build: Build<C>) {
+    assert_needs(
+        Rule::TricklingLeaderIsIgnored,
+        build,
+        |_| {},
+        |world, load, late| {
+            Lateness::Bandwidth(Direction::Out, 5_000).begin(world, late);
+            load.run(world, 8 * SECOND)?;
+            check(first_leader(world).1.is_some_and(|at| at != late), || world.describe())
+        },
+    );
+}
+
+pub(in crate::sim) fn both_ends_of_a_broken_link_follow_and_name_it<C: Subject>(build: Build<C>) {
+    assert_needs(
+        Rule::EchoFindsBrokenLink,
+        build,
+        |_| {},
+        |world, load, one| {
+            let other = (one + 1) % 3;
+            world.network.cut_pair(one, other, Cut::Drops, FOR_EVER);
+            load.run(world, 4 * SECOND)?;
+            world.stopwatch.is_running = true;
+            load.run(world, 10 * SECOND)?;
+            world.stopwatch.is_running = false;
+            load.run(world, SECOND)?;
+            let broken = Problem::BrokenLink(world.url(one.min(other)), world.url(one.max(other)));
+            let problems = C::problems(world);
+            check(world.stopwatch.figures().failed == 0 && problems.iter().eq([&broken]), || {
+                format!("{problems:?}")
+            })
+        },
+    );
+}

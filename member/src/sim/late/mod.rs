@@ -1,0 +1,220 @@
+//! A late member costs no more than a dead one, and a healthy cluster comes to rest.
+//!
+//! [`twins`] runs a seed twice under the same load: in one run a member vanishes, and in the other it is [late](scales).
+//! [`rest`] runs a cluster without any fault, over random distances and under a random load.
+
+pub(super) mod cases;
+mod load;
+mod scales;
+
+use std::collections::BTreeSet;
+
+use self::load::Load;
+use self::scales::{Lateness, between, byte_nanos};
+use super::Broken;
+use super::cluster::Cluster;
+use super::counts::Counts;
+use super::history::check;
+use super::stopwatch::Figures;
+use super::tcp::Tcp;
+use super::world::{FOR_EVER, MS, SECOND, World, draws};
+use crate::Problem;
+use crate::limits::Limits;
+
+/// The simulated disk copies a whole segment at each fsync, so the segments are small.
+pub(super) const LOG_BYTES: u64 = 64 << 10;
+pub(super) const LIMITS: Limits = Limits {
+    block_bytes: 1 << 10,
+    growth_bytes: 1 << 10,
+    segment_bytes_min: 8 << 10,
+    chunk_bytes: 8 << 10,
+    ..Limits::PRODUCTION
+};
+
+const WRITES_PER_SECOND: u64 = 20;
+
+/// The writes of this time after the onset do not count.
+const GRACE: u64 = 15 * SECOND;
+const MEASURED: u64 = 25 * SECOND;
+
+/// The late run's p99 may exceed twice the twin's by this.
+const P99_MARGIN: u64 = 40 * MS;
+const SLIGHT_P99_MARGIN: u64 = 100 * MS;
+
+/// A member that was late once leads again after 70 s.
+const SETTLING: u64 = 100 * SECOND;
+const RESTING: u64 = 80 * SECOND;
+
+/// A member that is late only while it leads may have a narrow uplink, or too much load. It cannot tell, so it tries again at growing
+/// intervals. Each try is a return, a yield, and perhaps a second without a leader.
+const OVERLOADED_MOVES_MAX: usize = 4;
+
+/// A kind of member, as these runs use it.
+pub(super) trait Subject: Cluster {
+    /// The machines that have members.
+    fn members(world: &World<'_, Self>) -> Vec<usize>;
+
+    /// Returns when all members have joined and all groups have their leaders.
+    fn start(world: &mut World<'_, Self>) -> Result<(), Broken>;
+
+    fn write(world: &mut World<'_, Self>, at: usize, key: u64, bytes: usize);
+
+    /// The term and the leader's machine of each group that gets writes.
+    fn leaders(world: &World<'_, Self>) -> Vec<Option<(u64, usize)>>;
+
+    fn problems(world: &World<'_, Self>) -> BTreeSet<Problem>;
+}
+
+/// Builds a world in which no fault strikes, and no client calls by itself.
+pub(super) type Build<C> = for<'a> fn(u64, &'a mut Counts) -> World<'a, C>;
+
+/// Deals the machines to three regions, whose round trips are between these times.
+fn in_regions(draw: &mut impl FnMut(u64) -> u64, round_trip_min: u64, round_trip_max: u64) -> Box<Tcp> {
+    let opposite_sides = [(); 3].map(|()| between(draw, round_trip_min, round_trip_max) / 2);
+    let mut tcp = Box::<Tcp>::default();
+    for (from, distances) in tcp.distances.iter_mut().enumerate() {
+        for (to, distance) in distances.iter_mut().enumerate() {
+            *distance = if from % 3 == to % 3 { MS / 10 } else { opposite_sides[3 - from % 3 - to % 3] };
+        }
+    }
+    tcp
+}
+
+/// The member that leads the first group vanishes, or is late in these ways.
+fn run_with<C: Subject>(
+    build: Build<C>,
+    seed: u64,
+    ways: Option<&[Lateness]>,
+    counts: &mut Counts,
+) -> Result<Figures, Broken> {
+    let mut draw = draws(seed);
+    let world = &mut build(seed, counts);
+    world.network.tcp = Some(in_regions(&mut draw, MS / 5, 10 * MS));
+    world.sync_time = between(&mut draw, MS / 5, 10 * MS);
+    C::start(world)?;
+    let bytes = between(&mut draw, 16, 2 << 10) as usize;
+    let mut load = Load::new(seed, C::members(world), WRITES_PER_SECOND, bytes);
+    load.run(world, 3 * SECOND)?;
+
+    let (_, victim) = C::leaders(world)[0].ok_or("a group has no leader")?;
+    load.callers.retain(|at| *at != victim);
+    world.print(format_args!("machine {victim} is late: {ways:?}"));
+    for way in ways.unwrap_or_default() {
+        way.begin(world, victim);
+        if let Some(pauses) = way.pauses() {
+            load.add_pauses(victim, pauses, world.now + draw(pauses.1.min(SECOND)));
+        }
+    }
+    if ways.is_none() {
+        world.machines[victim].cut_off(FOR_EVER);
+        world.machines[victim].paused_until = FOR_EVER;
+    }
+    for second in 0..(GRACE + MEASURED) / SECOND {
+        world.stopwatch.is_running = second * SECOND >= GRACE;
+        load.run(world, SECOND)?;
+        world.print(format_args!("{:?} {:?}", C::leaders(world), C::problems(world)));
+    }
+    world.stopwatch.is_running = false;
+    let end = world.now + 6 * SECOND;
+    while world.stopwatch.has_open_writes() && world.now < end {
+        load.run(world, SECOND / 10)?;
+    }
+    Ok(world.stopwatch.figures())
+}
+
+pub(super) fn twins<C: Subject>(build: Build<C>, seed: u64, counts: &mut Counts) -> Result<(), Broken> {
+    let mut draw = draws(seed ^ 1 << 40);
+    let ways = Vec::from_iter((0..=draw(2)).map(|_| Lateness::draw(&mut draw)));
+    let late = run_with(build, seed, Some(&ways), counts)?;
+    // No twin could make this run look bad.
+    if late.failed == 0 && late.p99 <= P99_MARGIN {
+        return Ok(());
+    }
+    let dead = run_with(build, seed, None, counts)?;
+    let describe = || format!("{ways:?} gives {late:?}, and a death {dead:?}");
+    check(late.failed <= dead.failed, describe)?;
+    if late.p99 > 2 * dead.p99 + P99_MARGIN {
+        let exception = exception(&ways, late, dead).ok_or_else(describe)?;
+        println!("seed {seed} is {exception:?}: {}", describe());
+    }
+    Ok(())
+}
+
+/// The regions of the scales in which no measure can keep the bound on the p99. No write may fail there either.
+#[derive(Debug)]
+enum Exception {
+    /// A leader yields for 25 ms, because healthy machines differ by less than that. A write at a follower meets the leader's
+    /// delay up to four times.
+    Slight,
+    /// Stalls that fill a hundredth of the time raise the p99. But a leader cannot yield for each single stall, and it may have
+    /// seen only a few of them when the grace ends.
+    RareStalls,
+}
+
+fn exception(ways: &[Lateness], late: Figures, dead: Figures) -> Option<Exception> {
+    if ways.iter().any(|way| way.stalls_rarely()) {
+        Some(Exception::RareStalls)
+    } else {
+        (late.p99 <= 2 * dead.p99 + SLIGHT_P99_MARGIN).then_some(Exception::Slight)
+    }
+}
+
+pub(super) fn rest<C: Subject>(build: Build<C>, seed: u64, counts: &mut Counts) -> Result<(), Broken> {
+    let mut draw = draws(seed);
+    let world = &mut build(seed, counts);
+    let mut tcp = if draw(3) == 0 {
+        in_regions(&mut draw, MS / 5, 2 * MS)
+    } else {
+        in_regions(&mut draw, 5 * MS, 150 * MS)
+    };
+    let writes_per_second = between(&mut draw, 2, 40);
+    let bytes = between(&mut draw, 16, 1 << 10);
+    // In a third of the seeds the uplinks are too narrow for one leader of all writes, or nearly so.
+    let is_overloaded = draw(3) == 0;
+    if is_overloaded {
+        let bits = 8 * writes_per_second * bytes * between(&mut draw, 1, 10) + 150_000;
+        for line in &mut tcp.uplinks {
+            line.byte_nanos = byte_nanos(bits);
+        }
+    }
+    world.network.tcp = Some(tcp);
+    world.sync_time = between(&mut draw, MS / 5, 30 * MS);
+    let apply_time = between(&mut draw, 10, SECOND / 2 / writes_per_second);
+    for machine in &mut world.machines {
+        machine.apply_time = apply_time;
+    }
+    world.pick_priorities();
+    C::start(world)?;
+
+    let mut load = Load::new(seed, C::members(world), writes_per_second, bytes as usize);
+    load.hot_percent = draw(100);
+    world.print(format_args!("{writes_per_second} writes/s of {bytes} bytes, overloaded: {is_overloaded}"));
+    let mut watch = |world: &mut World<'_, C>| {
+        load.run(world, SECOND)?;
+        world.print(format_args!("{:?} {:?}", C::leaders(world), C::problems(world)));
+        Ok::<_, Broken>(C::leaders(world))
+    };
+    for _ in 0..SETTLING / SECOND {
+        watch(world)?;
+    }
+    let mut leaders = C::leaders(world);
+    let mut moves = 0;
+    for _ in 0..RESTING / SECOND {
+        let former = std::mem::replace(&mut leaders, watch(world)?);
+        moves += usize::from(former != leaders);
+        check(is_overloaded || C::problems(world).is_empty(), || {
+            format!("the members name {:?}", C::problems(world))
+        })?;
+    }
+    if is_overloaded {
+        if moves > 0 {
+            println!("seed {seed} is overloaded, and has {moves} moves");
+        }
+        return check(moves <= OVERLOADED_MOVES_MAX, || format!("the leaderships flee {moves} times"));
+    }
+    check(moves == 0, || format!("the leaderships move {moves} times"))?;
+    // A spread shard may have no replica at a member of the highest priority.
+    let highest = C::members(world).into_iter().map(|at| world.priority(at)).max();
+    let are_preferred = leaders.iter().all(|leader| leader.map(|(_, at)| world.priority(at)) == highest);
+    check(are_preferred || world.machines[0].config.is_spread(), || format!("the leaders are {leaders:?}"))
+}

@@ -1,0 +1,94 @@
+//! The runs of [`late`](crate::sim::late) without shards, with three or four voters.
+
+use std::collections::BTreeSet;
+
+use raft::StateRole;
+
+use super::{MACHINES, Single, World};
+use crate::Problem;
+use crate::sim::Broken;
+use crate::sim::counts::Counts;
+use crate::sim::history::List;
+use crate::sim::late::{self, LIMITS, LOG_BYTES, Subject, cases};
+use crate::sim::sweeps::assert_each_seed_passes;
+use crate::sim::world::FOR_EVER;
+
+impl Subject for Single {
+    fn members(world: &World<'_>) -> Vec<usize> {
+        (0..MACHINES).filter(|at| !world.machines[*at].is_off).collect()
+    }
+
+    fn start(world: &mut World<'_>) -> Result<(), Broken> {
+        let count = Self::members(world).len();
+        world.run_until(|world| world.settled_voters() == count)
+    }
+
+    fn write(world: &mut World<'_>, at: usize, _: u64, bytes: usize) {
+        world.write(at, bytes, None);
+    }
+
+    fn leaders(world: &World<'_>) -> Vec<Option<(u64, usize)>> {
+        let leaders = world.processes().filter(|(_, process)| process.view().role == StateRole::Leader);
+        vec![leaders.map(|(at, process)| (process.view().term, at)).max()]
+    }
+
+    fn problems(world: &World<'_>) -> BTreeSet<Problem> {
+        world.processes().flat_map(|(_, process)| process.view().problems.clone()).collect()
+    }
+}
+
+fn build(seed: u64, counts: &mut Counts) -> World<'_> {
+    let mut world = World::calm(seed, LOG_BYTES, counts);
+    LIMITS.set();
+    world.faults_end = 0;
+    world.call_interval = FOR_EVER;
+    world.bad_clock = None;
+    world.machines[MACHINES - 1].is_off = !seed.is_multiple_of(4);
+    for machine in &mut world.machines {
+        machine.config.require_allow = false;
+        machine.app.state = List::default();
+    }
+    world
+}
+
+#[test]
+#[ignore = "long"]
+fn a_late_member_costs_no_more_than_a_dead_one() {
+    assert_each_seed_passes(|seed, counts| late::twins(build, seed, counts));
+}
+
+#[test]
+#[ignore = "long"]
+fn a_healthy_cluster_comes_to_rest() {
+    assert_each_seed_passes(|seed, counts| late::rest(build, seed, counts));
+}
+
+#[test]
+#[ignore = "long"]
+fn a_preferred_member_behind_a_narrow_uplink_leads_ever_more_seldom() {
+    cases::a_preferred_member_behind_a_narrow_uplink_leads_ever_more_seldom(build);
+}
+
+#[test]
+#[ignore = "long"]
+fn a_hot_group_moves_once() {
+    cases::a_hot_group_moves_once(build);
+}
+
+#[test]
+#[ignore = "long"]
+fn a_distant_member_leads_if_it_is_preferred() {
+    cases::a_distant_member_leads_if_it_is_preferred(build);
+}
+
+#[test]
+#[ignore = "long"]
+fn a_leader_that_cannot_even_yield_is_replaced() {
+    cases::a_leader_that_cannot_even_yield_is_replaced(build);
+}
+
+#[test]
+#[ignore = "long"]
+fn both_ends_of_a_broken_link_follow_and_name_it() {
+    cases::both_ends_of_a_broken_link_follow_and_name_it(build);
+}

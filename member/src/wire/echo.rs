@@ -1,0 +1,113 @@
+//! The request with which a member [measures](crate::group::delay) its link to another one, and the response.
+//!
+//! Earlier releases take the request for a batch that they cannot read, and respond with a text. That still gives the round trip.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use prost::Message;
+
+use crate::MEMBERS_MAX;
+
+/// The first byte of a request and of a response. The second byte of a request is 1 if it is urgent.
+const FORMAT: u8 = 0x83;
+
+/// The largest encoded response. One at all its limits is smaller.
+const RESPONSE_BYTES_MAX: usize = 256 + 8 * MEMBERS_MAX;
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) struct EchoRequest {
+    /// The sender has writes or a slow link, so the receiver should measure often too.
+    pub(crate) is_urgent: bool,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct EchoResponse {
+    /// This number differs between the starts of the sender.
+    #[prost(uint64, tag = "1")]
+    pub(crate) start: u64,
+    /// The sender's delay at the percentile that moves leaderships, without its distance and its suspicion.
+    #[prost(uint32, tag = "2")]
+    pub(crate) high_micros: u32,
+    /// The sender's waits at the percentile that names slow members.
+    #[prost(message, required, tag = "3")]
+    pub(crate) usual: Waits,
+    /// The members that do not answer the sender promptly.
+    #[prost(fixed64, repeated, tag = "4")]
+    pub(crate) doubted: Vec<u64>,
+}
+
+/// One percentile of each kind of wait, in microseconds.
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub(crate) struct Waits {
+    /// For the process to run.
+    #[prost(uint32, tag = "1")]
+    pub(crate) pauses: u32,
+    /// For the disk.
+    #[prost(uint32, tag = "2")]
+    pub(crate) syncs: u32,
+    /// For a raft thread.
+    #[prost(uint32, tag = "3")]
+    pub(crate) turns: u32,
+    /// For a state machine.
+    #[prost(uint32, tag = "4")]
+    pub(crate) applies: u32,
+    /// For the echoes of a majority, beyond their distance.
+    #[prost(uint32, tag = "5")]
+    pub(crate) echoes: u32,
+}
+
+impl Waits {
+    pub(crate) fn longest(self) -> Duration {
+        let micros =
+            [self.pauses, self.syncs, self.turns, self.applies].into_iter().fold(self.echoes, u32::max);
+        Duration::from_micros(micros.into())
+    }
+}
+
+impl EchoRequest {
+    pub(crate) const fn to_bytes(self) -> Bytes {
+        Bytes::from_static(if self.is_urgent { &[FORMAT, 1] } else { &[FORMAT, 0] })
+    }
+
+    /// A later release may add bytes.
+    pub(crate) const fn of_bytes(request: &[u8]) -> Option<Self> {
+        match request {
+            [FORMAT, flags, ..] => Some(Self { is_urgent: *flags & 1 != 0 }),
+            _ => None,
+        }
+    }
+}
+
+impl EchoResponse {
+    pub(crate) fn to_bytes(&self) -> Bytes {
+        [&[FORMAT][..], &self.encode_to_vec()].concat().into()
+    }
+
+    pub(crate) fn of_bytes(response: &[u8]) -> Option<Self> {
+        Self::decode(response.strip_prefix(&[FORMAT]).filter(|body| body.len() <= RESPONSE_BYTES_MAX)?).ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wire::batch::{Batch, unreadable_batch};
+
+    #[test]
+    fn the_bytes_are_pinned() {
+        assert_eq!(EchoRequest { is_urgent: true }.to_bytes(), b"\x83\x01"[..]);
+        let usual = Waits { pauses: 1, syncs: 2, turns: 3, applies: 4, echoes: 5 };
+        let response = EchoResponse { start: 6, high_micros: 7, usual, doubted: vec![8] };
+        let bytes =
+            b"\x83\x08\x06\x10\x07\x1a\x0a\x08\x01\x10\x02\x18\x03\x20\x04\x28\x05\x22\x08\x08\0\0\0\0\0\0\0";
+        assert_eq!(response.to_bytes(), bytes[..]);
+        assert_eq!(EchoResponse::of_bytes(bytes), Some(response));
+    }
+
+    #[test]
+    fn an_earlier_release_responds_with_a_text() {
+        assert_eq!(Batch::decode(EchoRequest { is_urgent: false }.to_bytes()), None);
+        assert_eq!(EchoResponse::of_bytes(unreadable_batch().as_bytes()), None);
+    }
+}
