@@ -346,7 +346,7 @@ pub(crate) enum Rule {
 
 #[cfg(test)]
 thread_local! {
-    pub(crate) static SWITCHED_OFF: std::cell::Cell<Option<Rule>> = const { std::cell::Cell::new(None) };
+    pub(crate) static SWITCHED_OFF: std::cell::RefCell<Vec<Rule>> = const { std::cell::RefCell::new(Vec::new()) };
 }
 
 impl Rule {
@@ -357,7 +357,7 @@ impl Rule {
 
     #[cfg(test)]
     pub(crate) fn holds(self) -> bool {
-        SWITCHED_OFF.get() != Some(self)
+        SWITCHED_OFF.with_borrow(|rules| !rules.contains(&self))
     }
 }
 

@@ -32,9 +32,9 @@ pub(super) fn without_panic(run: impl FnOnce() -> Result<(), Broken>) -> Result<
 }
 
 pub(super) fn without<T>(rule: Rule, run: impl FnOnce() -> T) -> T {
-    SWITCHED_OFF.set(Some(rule));
+    SWITCHED_OFF.with_borrow_mut(|rules| rules.push(rule));
     let result = run();
-    SWITCHED_OFF.set(None);
+    SWITCHED_OFF.with_borrow_mut(Vec::pop);
     result
 }
 

@@ -391,9 +391,9 @@ fn each_rule_of_the_log_that_is_switched_off_is_noticed() {
         Rule::OldFilesGoLast,
         Rule::LastFrameIsRewritten,
     ] {
-        SWITCHED_OFF.set(Some(rule));
+        SWITCHED_OFF.set(vec![rule]);
         let found = (0..200).find_map(|seed| Some((seed, run(seed, &mut Counts::default()).err()?)));
-        SWITCHED_OFF.set(None);
+        SWITCHED_OFF.set(Vec::new());
         let (seed, failure) = found.unwrap_or_else(|| panic!("{rule:?} is not noticed"));
         println!("{rule:?}: seed {seed}: {failure}");
         run(seed, &mut Counts::default()).expect("the seed passes with the rule");

@@ -85,10 +85,14 @@ impl RecentWaits {
         }
         if has_changed {
             let mut waits = Vec::from_iter(self.by_slot.values().copied());
-            self.percentiles = Percentiles {
-                high: longest_but(HIGH_IGNORES, &mut waits),
-                usual: longest_but(USUAL_IGNORES, &mut waits),
-            };
+            let high = longest_but(HIGH_IGNORES, &mut waits);
+            let mut usual = longest_but(USUAL_IGNORES, &mut waits);
+            // Stalls that have recurred stay usual while one of them is left, so a member is also named between them.
+            let former = self.percentiles.usual;
+            if high >= slots.length * 2 && high >= former / 2 {
+                usual = usual.max(former);
+            }
+            self.percentiles = Percentiles { high, usual };
         }
     }
 
@@ -126,6 +130,15 @@ mod tests {
     #[test]
     fn recurring_stalls_count() {
         assert_eq!(percentiles(300, |slot| if slot % 30 == 29 { 500 } else { 0 }), (500, 400));
+    }
+
+    #[test]
+    fn rare_stalls_are_usual_from_the_second_one_until_the_last_one_is_forgotten() {
+        let stalls = |slot| if [100, 280, 460].contains(&slot) { 3_000 } else { 0 };
+        assert_eq!(
+            [279, 281, 459, 750, 761].map(|count| percentiles(count, stalls).1),
+            [0, 2_300, 2_300, 2_300, 0]
+        );
     }
 
     #[test]

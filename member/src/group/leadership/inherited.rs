@@ -31,6 +31,8 @@ struct Election {
     /// The longest delay that the predecessor has reported since.
     former_delay: Duration,
     is_inherited: bool,
+    /// The last time at which this member had a quarter of that delay.
+    loaded_at: Duration,
 }
 
 fn excess(health: NodeHealth) -> Duration {
@@ -53,6 +55,7 @@ impl InheritedDelay {
             own_delay: own,
             former_delay: Duration::ZERO,
             is_inherited: false,
+            loaded_at: now,
         });
         let is_new = now < election.time + state.tick * ONSET_TICKS;
         if is_new {
@@ -60,8 +63,11 @@ impl InheritedDelay {
         }
         let Election { own_delay, former_delay, .. } = *election;
         election.is_inherited |= is_new && is_far_longer(former_delay, own_delay) && own >= former_delay / 2;
-        // The load has ended if the delay is back near where it was.
-        election.is_inherited &= own >= former_delay / 4;
+        if own >= former_delay / 4 {
+            election.loaded_at = now;
+        }
+        // The delay of a queue swings, so the load has ended only if the delay stays low.
+        election.is_inherited &= now < election.loaded_at + state.tick * ONSET_TICKS;
         self.is_excused = election.is_inherited
             && !is_far_longer(own, former_delay)
             && Rule::InheritedDelayIsExcused.holds();

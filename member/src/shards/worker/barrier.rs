@@ -465,9 +465,9 @@ mod tests {
         let mut barrier = barrier(0, &Journal::default());
         barrier.append_with_barrier(Record::default(), None);
         barrier.hold("vote");
-        SWITCHED_OFF.set(Some(Rule::OutputsWaitForJournal));
+        SWITCHED_OFF.set(vec![Rule::OutputsWaitForJournal]);
         let early = released(&mut barrier);
-        SWITCHED_OFF.set(None);
+        SWITCHED_OFF.set(Vec::new());
         assert_eq!(early, ["vote"]);
     }
 }

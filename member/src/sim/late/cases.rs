@@ -70,7 +70,8 @@ pub(in crate::sim) fn a_preferred_member_behind_a_narrow_uplink_leads_ever_more_
     });
 }
 
-pub(in crate::sim) fn a_hot_group_moves_once<C: Subject>(build: Build<C>) {
+/// The first leader yields while its queue still grows. So the second one can become later than that, and yield too.
+pub(in crate::sim) fn a_hot_group_comes_to_rest<C: Subject>(build: Build<C>) {
     assert_needs(
         Rule::InheritedDelayIsExcused,
         build,
@@ -84,7 +85,7 @@ pub(in crate::sim) fn a_hot_group_moves_once<C: Subject>(build: Build<C>) {
             load.hot_percent = 100;
             load.run(world, 120 * SECOND)?;
             let moves = first_leader(world).0 - term;
-            check(moves <= 1, || format!("it moves {moves} times"))
+            check(moves <= 2, || format!("it moves {moves} times"))
         },
     );
 }
@@ -93,10 +94,8 @@ pub(in crate::sim) fn a_distant_member_leads_if_it_is_preferred<C: Subject>(buil
     let prepare = |world: &mut World<'_, C>| {
         prefer_first(world);
         let distances = &mut world.network.tcp.as_mut().expect("lines").distances;
-        for other in 1..distances.len() {
-            distances[0][other] = 75 * MS;
-            distances[other][0] = 75 * MS;
-        }
+        distances[0][1..].fill(75 * MS);
+        distances[1..].iter_mut().for_each(|from_other| from_other[0] = 75 * MS);
     };
     assert_needs(Rule::PriorityOutranksDistance, build, prepare, |world, load, _| {
         load.run(world, 30 * SECOND)?;

@@ -37,9 +37,8 @@ fn yields_for_good(world: &mut World<'_>, impairment: Impairment, within: u64) -
     world.run_for(6 * SECOND)?;
     let before = (terms(world), world.counts.failed_calls);
     world.run_for(40 * SECOND)?;
-    check((terms(world), world.counts.failed_calls) == before, || {
-        format!("it does not rest: {}", world.describe())
-    })
+    let after = (terms(world), world.counts.failed_calls);
+    check(after == before, || format!("it does not rest: {before:?} becomes {after:?}: {}", world.describe()))
 }
 
 /// cockroachdb/cockroach#21232.

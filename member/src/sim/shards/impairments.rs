@@ -233,7 +233,7 @@ impl World<'_> {
             (Impairment::Undialable(at) | Impairment::BlackHole(at), Problem::BrokenLink(first, second)) => {
                 [first, second].contains(&self.url(at))
             }
-            (Impairment::SlowDisk(at), Problem::SlowMember(url))
+            (Impairment::SlowDisk(at) | Impairment::BlackHole(at), Problem::SlowMember(url))
             | (Impairment::HungJournal(at), Problem::HungDisk(url) | Problem::SlowMember(url))
             | (Impairment::FullDisk(at), Problem::FullDisk(url) | Problem::FillingDisk(url))
             | (Impairment::WrongClock(at, _), Problem::WrongClock(url))

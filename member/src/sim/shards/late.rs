@@ -88,8 +88,8 @@ fn a_healthy_cluster_with_shards_comes_to_rest() {
 
 #[test]
 #[ignore = "long"]
-fn a_hot_shard_moves_once() {
-    cases::a_hot_group_moves_once(everywhere);
+fn a_hot_shard_comes_to_rest() {
+    cases::a_hot_group_comes_to_rest(everywhere);
 }
 
 #[test]

@@ -66,7 +66,8 @@ fn overload(seed: u64) -> Result<(), Broken> {
 #[test]
 #[ignore = "long"]
 fn a_busy_shard_delays_no_other_and_its_excess_writes_are_refused() {
-    let run = |seed| without_panic(|| overload(seed));
+    // Only this leader's links are narrow, so it would yield. This is about a leader that has no better successor.
+    let run = |seed| without(Rule::ImpairedLeaderYields, || without_panic(|| overload(seed)));
     assert_eq!([0, 1].map(run), [Ok(()), Ok(())]);
     for rule in [Rule::UncommittedEntriesFollowRate, Rule::LateWriteIsRefused] {
         assert!(without(rule, || run(0)).is_err(), "{rule:?} is not noticed");

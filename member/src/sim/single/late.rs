@@ -71,8 +71,8 @@ fn a_preferred_member_behind_a_narrow_uplink_leads_ever_more_seldom() {
 
 #[test]
 #[ignore = "long"]
-fn a_hot_group_moves_once() {
-    cases::a_hot_group_moves_once(build);
+fn a_hot_group_comes_to_rest() {
+    cases::a_hot_group_comes_to_rest(build);
 }
 
 #[test]

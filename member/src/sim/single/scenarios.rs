@@ -103,7 +103,8 @@ fn a_leader_with_slow_fsyncs_yields_once_and_is_named() {
         let expected = [Problem::SlowMember(world.url(slow))];
         assert_eq!(world.process(leader).view().problems, expected);
         world.machines[slow].heal();
-        world.pass(5 * SECOND);
+        // The percentiles remember a wait for 30 s.
+        world.pass(35 * SECOND);
         assert_eq!(world.process(leader).view().problems, []);
     });
 }
@@ -179,6 +180,8 @@ fn failed_transfers_of_a_snapshot_back_off() {
 #[ignore = "long"]
 fn one_snapshot_is_enough_for_a_member_whose_restore_takes_many_checkpoints() {
     with_cluster(1 << 10, |world, _, follower| {
+        // Until then the network may deliver a snapshot twice.
+        world.pass(FAULTS_END);
         let Counts { snapshots, fetches, .. } = *world.counts;
         world.restore_time = 4 * SECOND;
         world.end(follower, End::LostDisk);
@@ -186,7 +189,7 @@ fn one_snapshot_is_enough_for_a_member_whose_restore_takes_many_checkpoints() {
         world.run_until(|world| world.settled_voters() == MACHINES).expect("it joins");
         assert!(
             world.counts.snapshots == snapshots + 1 && world.counts.fetches > fetches,
-            "{:?}",
+            "after {snapshots} snapshots: {:?}",
             world.counts
         );
     });
@@ -218,12 +221,13 @@ fn a_refusal_names_its_cause() {
         world.pass(FAULTS_END);
         world.network.slow_link = Some(follower);
         world.network.busy_until[follower][leader] = FOR_EVER;
-        assert_eq!(world.refusals(follower), [Refusal::SlowLink]);
+        // The leader would move away from that link, and the calls would then succeed.
+        assert_eq!(without(Rule::ImpairedLeaderYields, || world.refusals(follower)), [Refusal::SlowLink]);
     });
     with_cluster(1 << 20, |world, leader, follower| {
         world.network.slow_link = Some(follower);
         world.network.busy_until[leader][follower] = FOR_EVER;
-        let refusals = world.refusals(follower);
+        let refusals = without(Rule::ImpairedLeaderYields, || world.refusals(follower));
         assert!(
             refusals.contains(&Refusal::CatchingUp) && !refusals.contains(&Refusal::NoLeader),
             "{refusals:?}"

@@ -153,9 +153,9 @@ fn a_checkpoint_leaves_no_replaced_entry_in_the_files() {
     };
     assert_eq!(last_entry_after_restart(), Some((6, 3)));
 
-    SWITCHED_OFF.set(Some(Rule::ReplacementIsFlushed));
+    SWITCHED_OFF.set(vec![Rule::ReplacementIsFlushed]);
     let without_rule = last_entry_after_restart();
-    SWITCHED_OFF.set(None);
+    SWITCHED_OFF.set(Vec::new());
     assert_eq!(without_rule, None);
 }
 
