@@ -1,7 +1,8 @@
 //! The environment variables that a member shares with `raftring-ctl`.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::io::Read as _;
+use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 
 use raftring::Tls;
@@ -13,7 +14,8 @@ const TOKEN_FILE_BYTES_MAX: u64 = 8 << 10;
 
 impl Config {
     /// Sets [`Config::admin_token`] and [`Config::tls`] from the environment variables that `raftring-ctl` reads, too. It also
-    /// sets [`Config::zone`] and [`Config::leader_priority`]. A setting stays as it is if its variables are unset or empty.
+    /// sets [`Config::zone`] and [`Config::leader_priority`]. A setting stays as it is if its variables are unset or empty. Spaces
+    /// and line ends around a value are ignored.
     ///
     /// | variable | has |
     /// |---|---|
@@ -29,7 +31,9 @@ impl Config {
     }
 
     fn with_variables(mut self, lookup: impl Fn(&str) -> Option<OsString>) -> Result<Self, Failure> {
-        let get = |name| lookup(name).filter(|value| !value.is_empty());
+        // A file of variables may leave a carriage return or spaces at the end of each value.
+        let trim = |value: OsString| OsStr::from_bytes(value.as_bytes().trim_ascii()).to_owned();
+        let get = |name| lookup(name).map(trim).filter(|value| !value.is_empty());
         let wrong = |setting, advice: &str| Err(Failure::Config { setting, advice: advice.to_owned() });
         match ["RAFTRING_TOKEN", "RAFTRING_TOKEN_FILE"].map(get) {
             [None, None] => {}
@@ -106,7 +110,7 @@ mod tests {
     fn variables_are_whole_or_absent() {
         let blank = with(&[("RAFTRING_TOKEN", ""), ("RAFTRING_CERT", "")]).expect("valid");
         assert!(blank.admin_token.is_none() && blank.tls.is_none());
-        let files = [("RAFTRING_CERT", "c"), ("RAFTRING_KEY", "k"), ("RAFTRING_CACERT", "a")];
+        let files = [("RAFTRING_CERT", "c\r"), ("RAFTRING_KEY", " k"), ("RAFTRING_CACERT", "a\n")];
         let tls = with(&files).expect("valid").tls.expect("it is set");
         assert_eq!(
             (tls.cert_file, tls.key_file, tls.trusted_ca_file),

@@ -1,7 +1,8 @@
 //! Requests to members, with the user's endpoints and credentials.
 
 use std::env;
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
+use std::os::unix::ffi::OsStrExt as _;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -124,9 +125,10 @@ fn silence(time: Duration) -> Problem {
     Exit::Unreachable.because(format!("no response within {time:?}"))
 }
 
-/// An empty variable counts as unset.
+/// Spaces and line ends around the value are ignored, and an empty variable counts as unset.
 fn variable(name: &str) -> Option<OsString> {
-    env::var_os(name).filter(|value| !value.is_empty())
+    let value = env::var_os(name)?;
+    Some(OsStr::from_bytes(value.as_bytes().trim_ascii()).to_owned()).filter(|value| !value.is_empty())
 }
 
 fn tls(settings: &Connection) -> Result<Option<Tls>, Problem> {
