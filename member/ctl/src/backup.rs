@@ -1,25 +1,23 @@
 //! The command `backup`.
 
 use std::collections::BTreeMap;
-use std::fs::File;
-use std::io::{self, BufReader, Seek as _};
-use std::os::unix::fs::FileExt as _;
+use std::io::{self, BufReader, IsTerminal as _, Read, Seek as _};
 use std::path::Path;
-use std::sync::{Condvar, Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::sync::Mutex;
 use std::{mem, thread};
 
 use indicatif::{HumanBytes, ProgressBar, ProgressFinish, ProgressStyle};
 use raftring_member::status_report::Report;
-use raftring_member::{inspect_backup_shards, verify_backup};
-use serde_json::json;
+use raftring_member::{Failure, inspect_backup_shards, verify_backup};
+use serde_json::{Value, json};
 use tempfile::NamedTempFile;
 
-use crate::client::{Client, RETRY_PAUSE};
+use crate::client::Client;
 use crate::destination::{Contents, Destination};
+use crate::download::{CHUNK_BYTES_MIN, Sink, Target};
 use crate::exit::{Exit, Problem};
 use crate::interrupt::DroppedAtSignal;
-use crate::operation::{Operation, Outcome, RETRY_TIME, Setback, at_any_member};
+use crate::operation::{Operation, Outcome, Setback, at_any_member};
 use crate::output::{Output, note};
 use crate::part::Part;
 use crate::partial;
@@ -30,29 +28,21 @@ use crate::survey::Survey;
 
 pub(crate) const NO_CUT: &str = "This is no consistent cut across shards: the backup may have a write to one shard, and lack an earlier write to another.";
 
-/// The size of a chunk. After a failure it is divided by 8, down to the minimum, so that a slow link gets one through in time.
-const CHUNK_BYTES_MAX: usize = 4 << 20;
-const CHUNK_BYTES_MIN: usize = 64 << 10;
-
-/// The pause between two requests for a shard that waits for the download of another. A member closes an operation after a minute
-/// without one.
-const KEEP_OPEN_INTERVAL: Duration = Duration::from_secs(10);
-
 /// Dropping this value deletes the file, and frees the snapshots at the members.
+#[derive(Default)]
 struct Unfinished {
-    file: NamedTempFile,
+    /// A stream has no file.
+    file: Option<NamedTempFile>,
     operations: [Option<Operation>; WORKERS],
 }
 
-/// The hidden file, to which one download at a time appends.
-struct Target<'a> {
-    unfinished: &'a DroppedAtSignal<Unfinished>,
-    /// The name for messages.
-    given: &'a Path,
-    file: &'a File,
-    /// The end of the last whole download. It is `None` while a download runs.
-    end: Mutex<Option<u64>>,
-    is_free: Condvar,
+/// What a backup is to have.
+struct Plan {
+    survey: Survey,
+    part: Option<Part>,
+    shards: Vec<u16>,
+    /// The shards that have failed, and are left out.
+    skipped: Vec<u16>,
 }
 
 #[derive(Default)]
@@ -72,84 +62,159 @@ pub(crate) fn save(
     part: Option<Part>,
     skips_failed: bool,
 ) -> Result<(), Problem> {
+    let plan = || Plan::new(client, part, skips_failed);
+    if given == Path::new("-") { stream(client, out, plan) } else { save_file(client, out, given, plan) }
+}
+
+fn save_file(
+    client: &Client,
+    out: &Output,
+    given: &Path,
+    plan: impl FnOnce() -> Result<Plan, Problem>,
+) -> Result<(), Problem> {
     let failed = |error: io::Error| Exit::Failed.because(error).at(given.display());
     let destination = Destination::new(given)?;
     let directory = destination.directory();
     // This check comes first, so that no member takes a snapshot for nothing.
     partial::remove_abandoned(directory);
     let unfinished = DroppedAtSignal::new(|| {
-        Ok(Unfinished { file: partial::create(directory)?, operations: Default::default() })
+        Ok(Unfinished { file: Some(partial::create(directory)?), ..Unfinished::default() })
     })
     .map_err(failed)?;
-    let mut file = unfinished.lock().as_ref().expect("it is not taken").file.reopen().map_err(failed)?;
+    let reopened = unfinished.lock().as_ref().and_then(|it| Some(it.file.as_ref()?.reopen()));
+    let mut file = reopened.expect("the file is not taken").map_err(failed)?;
 
-    let survey = Survey::take(client)?;
-    let mut shards = shards_to_save(&survey, part)?;
-    let skipped = take_failed(&survey, &mut shards, skips_failed)?;
-    let count = survey.view.shard_count().unwrap_or(0);
-    let contents = Contents { name: &survey.view.name, count, shards: &shards, is_different: false };
+    let plan = plan()?;
+    let count = plan.survey.view.shard_count().unwrap_or(0);
+    let contents =
+        Contents { name: &plan.survey.view.name, count, shards: &plan.shards, is_different: false };
     destination.check(&contents)?;
-    let target = Target {
-        unfinished: &unfinished,
-        given,
-        file: &file,
-        end: Mutex::new(Some(0)),
-        is_free: Condvar::new(),
-    };
-    let Fetched { sources, index, bytes, is_different } = match survey.view.shard_count() {
-        None => fetch_whole(client, &survey, &target)?,
-        Some(_) => fetch_shards(client, &survey, &shards, &target)
-            .map_err(|problem| problem.at("nothing was saved"))?,
-    };
-    let member =
-        sources.iter().max_by_key(|(_, parts)| **parts).map(|(url, _)| url.as_str()).unwrap_or_default();
+    let target = Target::new(Sink::File(&file), given.display().to_string());
+    let fetched = plan.fetch(client, &target, &unfinished);
+    let fetched =
+        fetched.map_err(|problem| if count > 0 { problem.at("nothing was saved") } else { problem })?;
     file.sync_all().and_then(|()| file.rewind()).map_err(failed)?;
-    let reader = progress("verifying", bytes).wrap_read(BufReader::with_capacity(CHUNK_BYTES_MIN, file));
-    let verified = match part {
-        _ if !skipped.is_empty() => inspect_backup_shards(reader, &shards).map(drop),
-        Some(part) => part.inspect(reader).map(drop),
-        None => verify_backup(&survey.view.name, reader),
-    };
-    verified.map_err(|failure| {
-        let members = Vec::from_iter(sources.keys().map(String::as_str)).join(", ");
-        Problem::of_file(given, failure).at(format!("nothing was saved from {members}"))
+    plan.verify(progress("verifying", fetched.bytes).wrap_read(file)).map_err(|failure| {
+        Problem::of_file(given, failure).at(format!("nothing was saved from {}", fetched.members()))
     })?;
 
     let mut locked = unfinished.lock();
-    destination
-        .replace(locked.take().expect("it is not taken").file, &Contents { is_different, ..contents })?;
+    let file = locked.take().and_then(|it| it.file).expect("the file is not taken");
+    destination.replace(file, &Contents { is_different: fetched.is_different, ..contents })?;
     drop(locked);
-    let (name, file, size) = (&survey.view.name, given.to_string_lossy(), HumanBytes(bytes));
-    let mut json = json!({"file": file, "name": name, "member": member, "index": index, "bytes": bytes});
-    let Some(count) = survey.view.shard_count() else {
-        let done =
-            format!("Saved {file}: {size} from {member}, with all writes of {name:?} up to index {index}.");
-        out.report_done(&json, &[&done]);
-        return Ok(());
-    };
-    json["shards"] = count.into();
-    json["sources"] = sources.iter().map(|(url, shards)| json!({"url": url, "shards": shards})).collect();
-    let sources =
-        Vec::from_iter(sources.iter().map(|(url, shards)| format!("{shards} from {url}"))).join(", ");
-    let mut contents = format!("the {} of {name:?}", counted(count));
-    if let Some(part) = part {
-        json["part"] = part.to_string().into();
-        contents = format!("part {part} of {contents}");
-    }
-    if !skipped.is_empty() {
-        contents = format!("{} of {contents}", shards.len());
-    }
-    let mut lines = vec![format!("Saved {file}: {size} with {contents}, {sources}."), NO_CUT.to_owned()];
-    if !skipped.is_empty() {
-        lines.push(format!(
-            "It lacks {} that failed: {}. Keep an older backup, from which `restore --fill-from` takes them.",
-            counted(skipped.len()),
-            short_list(&skipped)
-        ));
-        json["skipped"] = skipped.into();
-    }
+    let (json, lines) = plan.describe(&given.to_string_lossy(), &fetched);
     out.report_done(&json, &Vec::from_iter(lines.iter().map(String::as_str)));
     Ok(())
+}
+
+/// Writes the backup to standard output while it is verified. Only the exit code tells the reader that it is whole.
+fn stream(
+    client: &Client,
+    out: &Output,
+    plan: impl FnOnce() -> Result<Plan, Problem>,
+) -> Result<(), Problem> {
+    if out.is_json {
+        return Err(Exit::Usage.because("standard output takes the backup: leave out --json, or give a file"));
+    }
+    if io::stdout().is_terminal() {
+        return Err(Exit::Usage.because("standard output is a terminal: give a file, or add a pipe"));
+    }
+    let failed = |error: io::Error| Exit::Failed.because(error);
+    let unfinished = DroppedAtSignal::new(|| Ok(Unfinished::default())).map_err(failed)?;
+    let plan = plan()?;
+    let (copy, verifier) = io::pipe().map_err(failed)?;
+    let fetched = thread::scope(|scope| {
+        let verifying = thread::Builder::new().spawn_scoped(scope, || plan.verify(copy)).map_err(failed)?;
+        let target = Target::new(Sink::Stream(verifier), "standard output".to_owned());
+        let fetched = plan.fetch(client, &target, &unfinished)?;
+        // This ends the verifier's input.
+        drop(target);
+        verifying.join().expect("the verifier does not panic").map_err(|failure| {
+            Problem::of_file(Path::new("-"), failure).at(format!("from {}", fetched.members()))
+        })?;
+        Ok(fetched)
+    });
+    let fetched = fetched.map_err(|problem: Problem| problem.at("the output is no whole backup"))?;
+    let (_, lines) = plan.describe("to standard output", &fetched);
+    lines.iter().for_each(|line| note(line));
+    Ok(())
+}
+
+impl Fetched {
+    fn members(&self) -> String {
+        Vec::from_iter(self.sources.keys().map(String::as_str)).join(", ")
+    }
+}
+
+impl Plan {
+    fn new(client: &Client, part: Option<Part>, skips_failed: bool) -> Result<Self, Problem> {
+        let survey = Survey::take(client)?;
+        let mut shards = shards_to_save(&survey, part)?;
+        let skipped = take_failed(&survey, &mut shards, skips_failed)?;
+        Ok(Self { survey, part, shards, skipped })
+    }
+
+    fn fetch(
+        &self,
+        client: &Client,
+        target: &Target<'_>,
+        unfinished: &DroppedAtSignal<Unfinished>,
+    ) -> Result<Fetched, Problem> {
+        let close_at_signal = |worker: usize, operation: &Operation| {
+            unfinished.lock().as_mut().expect("it is not taken").operations[worker] = Some(operation.clone());
+        };
+        match self.survey.view.shard_count() {
+            None => fetch_whole(client, &self.survey, target, close_at_signal),
+            Some(_) => fetch_shards(client, &self.survey, &self.shards, target, close_at_signal),
+        }
+    }
+
+    fn verify(&self, backup: impl Read) -> Result<(), Failure> {
+        let backup = BufReader::with_capacity(CHUNK_BYTES_MIN, backup);
+        match self.part {
+            _ if !self.skipped.is_empty() => inspect_backup_shards(backup, &self.shards).map(drop),
+            Some(part) => part.inspect(backup).map(drop),
+            None => verify_backup(&self.survey.view.name, backup),
+        }
+    }
+
+    /// Returns the result as JSON, and as lines of text.
+    fn describe(&self, file: &str, Fetched { sources, index, bytes, .. }: &Fetched) -> (Value, Vec<String>) {
+        let Self { survey, part, shards, skipped } = self;
+        let member =
+            sources.iter().max_by_key(|(_, parts)| **parts).map(|(url, _)| url.as_str()).unwrap_or_default();
+        let name = &survey.view.name;
+        let size = HumanBytes(*bytes);
+        let mut json = json!({"file": file, "name": name, "member": member, "index": index, "bytes": bytes});
+        let Some(count) = survey.view.shard_count() else {
+            let done = format!(
+                "Saved {file}: {size} from {member}, with all writes of {name:?} up to index {index}."
+            );
+            return (json, vec![done]);
+        };
+        json["shards"] = count.into();
+        json["sources"] = sources.iter().map(|(url, shards)| json!({"url": url, "shards": shards})).collect();
+        let sources =
+            Vec::from_iter(sources.iter().map(|(url, shards)| format!("{shards} from {url}"))).join(", ");
+        let mut contents = format!("the {} of {name:?}", counted(count));
+        if let Some(part) = part {
+            json["part"] = part.to_string().into();
+            contents = format!("part {part} of {contents}");
+        }
+        if !skipped.is_empty() {
+            contents = format!("{} of {contents}", shards.len());
+        }
+        let mut lines = vec![format!("Saved {file}: {size} with {contents}, {sources}."), NO_CUT.to_owned()];
+        if !skipped.is_empty() {
+            lines.push(format!(
+                "It lacks {} that failed: {}. Keep an older backup, from which `restore --fill-from` takes them.",
+                counted(skipped.len()),
+                short_list(skipped)
+            ));
+            json["skipped"] = skipped.as_slice().into();
+        }
+        (json, lines)
+    }
 }
 
 /// Takes out the shards that have failed at half of their members or more, and so can serve no backup.
@@ -191,9 +256,14 @@ fn shards_to_save(survey: &Survey, part: Option<Part>) -> Result<Vec<u16>, Probl
     Ok(shards)
 }
 
-fn fetch_whole(client: &Client, survey: &Survey, target: &Target<'_>) -> Result<Fetched, Problem> {
+fn fetch_whole(
+    client: &Client,
+    survey: &Survey,
+    target: &Target<'_>,
+    close_at_signal: impl Fn(usize, &Operation),
+) -> Result<Fetched, Problem> {
     at_any_member(client, survey, None, |operation, report| {
-        target.close_at_signal(0, operation);
+        close_at_signal(0, operation);
         let Outcome { index, bytes, .. } =
             operation.run(json!({"call": "backup"})).map_err(Setback::of_snapshot)?;
         target.append(operation, bytes, &progress("downloading", bytes))?;
@@ -208,11 +278,12 @@ fn fetch_shards(
     survey: &Survey,
     shards: &[u16],
     target: &Target<'_>,
+    close_at_signal: impl Fn(usize, &Operation) + Sync,
 ) -> Result<Fetched, Problem> {
     let (members, fetched) = (Sources::new(client, survey)?, Mutex::<Fetched>::default());
     each_shard("downloading", shards, |worker, shard| {
         let (member, Outcome { index, bytes, .. }) = members.at_any(shard, |operation| {
-            target.close_at_signal(worker, operation);
+            close_at_signal(worker, operation);
             let outcome = call_shard(operation, "backup", shard)?;
             target.append(operation, outcome.bytes, &ProgressBar::hidden()).map(|()| outcome)
         })?;
@@ -233,63 +304,6 @@ fn warn_if_different(survey: &Survey, url: &str, shard: Option<u16>) -> bool {
         note(&format!("Warning: {what} is from {url}, whose state differs from other replicas."));
     }
     is_different
-}
-
-impl Target<'_> {
-    fn close_at_signal(&self, worker: usize, operation: &Operation) {
-        self.unfinished.lock().as_mut().expect("it is not taken").operations[worker] =
-            Some(operation.clone());
-    }
-
-    /// Waits until no other download runs. After a setback, the next download overwrites what this one has written.
-    fn append(&self, operation: &Operation, size: u64, bar: &ProgressBar) -> Result<(), Setback> {
-        let start = loop {
-            let waited =
-                self.is_free.wait_timeout_while(lock(&self.end), KEEP_OPEN_INTERVAL, |end| end.is_none());
-            let end = waited.unwrap_or_else(PoisonError::into_inner).0.take();
-            match end {
-                Some(end) => break end,
-                None => operation.keep_open(),
-            }
-        };
-        let result = self.download(operation, start, size, bar);
-        *lock(&self.end) = Some(if result.is_ok() { start + size } else { start });
-        self.is_free.notify_one();
-        result
-    }
-
-    fn download(
-        &self,
-        operation: &Operation,
-        start: u64,
-        size: u64,
-        bar: &ProgressBar,
-    ) -> Result<(), Setback> {
-        let failed = |error| Setback::last(Exit::Failed.because(error).at(self.given.display()));
-        self.file.set_len(start).map_err(failed)?;
-        let (mut offset, mut length, mut heard) = (0, CHUNK_BYTES_MAX, Instant::now());
-        while offset < size {
-            let problem = match operation.fetch(offset, length) {
-                Ok(reply) if reply.status == 200 && !reply.body.is_empty() => {
-                    self.file.write_all_at(&reply.body, start + offset).map_err(failed)?;
-                    (offset, heard) = (offset + reply.body.len() as u64, Instant::now());
-                    bar.set_position(offset);
-                    continue;
-                }
-                Ok(reply) if matches!(reply.status, 429 | 500..) => {
-                    Exit::Unreachable.because(Outcome::of(&reply).message)
-                }
-                Ok(reply) => return Err(Setback::local(Exit::Refused.because(Outcome::of(&reply).message))),
-                Err(none) => none.problem,
-            };
-            if heard.elapsed() >= RETRY_TIME && length == CHUNK_BYTES_MIN {
-                return Err(Setback::local(problem.at(format!("the download has stopped at byte {offset}"))));
-            }
-            length = CHUNK_BYTES_MIN.max(length / 8);
-            thread::sleep(RETRY_PAUSE);
-        }
-        Ok(())
-    }
 }
 
 /// The progress bar is drawn only if standard error is a terminal.

@@ -162,7 +162,7 @@ pub(crate) enum Command {
     ReleaseVersion,
     /// Save a verified backup, with all shards if there are any. An existing backup is never replaced by one that lacks any of its shards
     Backup {
-        /// Where to save it
+        /// Where to save it, or - for standard output
         file: PathBuf,
         /// Save only the spread shards that the K-th of N members restores, such as 2/6
         #[arg(long, value_name = "K/N")]

@@ -47,7 +47,7 @@ impl<'a> Destination<'a> {
     pub(crate) fn new(given: &'a Path) -> Result<Self, Problem> {
         let names_directory =
             given.file_name().is_none() || given.as_os_str().as_encoded_bytes().ends_with(b"/");
-        if given == Path::new("-") || names_directory {
+        if names_directory {
             return Err(not_regular(given));
         }
         open_existing(given, given)?;

@@ -8,6 +8,7 @@ mod check;
 mod cli;
 mod client;
 mod destination;
+mod download;
 mod drain;
 #[cfg(test)]
 #[expect(dead_code, reason = "this program gets only some kinds of errors")]

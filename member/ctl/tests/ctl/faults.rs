@@ -219,7 +219,7 @@ fn a_backup_survives_cut_chunks_and_only_a_whole_one_replaces_a_file() {
     }
 
     proxied.inject(|_, _| ());
-    for (code, file) in [(2, "."), (2, "new/"), (2, "-"), (1, "missing/file")] {
+    for (code, file) in [(2, "."), (2, "new/"), (1, "missing/file")] {
         site.expect(code, &format!("backup {file}"));
     }
     assert!(is_untouched() && proxied.count(is_order) == 0);
@@ -228,6 +228,39 @@ fn a_backup_survives_cut_chunks_and_only_a_whole_one_replaces_a_file() {
     assert!(
         site.path("link").is_symlink() && fs::read(site.path("file")).expect("a file").len() > good.len()
     );
+}
+
+#[test]
+fn a_backup_is_streamed_and_only_a_whole_one_succeeds() {
+    let proxied = Proxied::start();
+    let site = &proxied.site;
+    let stream = || site.command("backup -").output().expect("it starts");
+    let whole = stream();
+    assert!(
+        whole.status.success() && whole.stderr.starts_with(b"Saved to standard output"),
+        "{:?}",
+        whole.status
+    );
+    fs::write(site.path("file"), &whole.stdout).expect("a file");
+    let mut restore = site.command(&format!("restore --name shop - restored {}", site.url(1)));
+    let restored = restore.stdin(fs::File::open(site.path("file")).expect("a file")).output();
+    assert!(restored.expect("it starts").status.success());
+    site.expect(2, "backup - --json");
+
+    let flips_a_bit: Fault =
+        Box::new(|line, bytes| *bytes.last_mut().expect("a response") ^= u8::from(line.contains("offset=0")));
+    let loses_the_snapshot: Fault = Box::new(|line, bytes| {
+        if line.contains("/bytes") && !line.contains("offset=0") {
+            *bytes = response(404, r#"{"state":"refused","message":"it is gone"}"#);
+        }
+    });
+    for (fault, cause) in [(flips_a_bit, "its checksum is wrong"), (loses_the_snapshot, "it is gone")] {
+        proxied.inject(fault);
+        let broken = stream();
+        let message = String::from_utf8_lossy(&broken.stderr);
+        assert!(broken.status.code() == Some(1) && message.contains("no whole backup"), "{message}");
+        has(&message, cause);
+    }
 }
 
 #[test]
