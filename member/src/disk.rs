@@ -33,6 +33,8 @@ pub(crate) trait Dir: Clone {
     fn create(&self, name: &str) -> io::Result<Self::File>;
     fn open(&self, name: &str) -> io::Result<Self::File>;
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
+    /// Makes a hard link to the file with this name in `from`. Some file systems have no links.
+    fn link(&self, name: &str, from: &Self) -> io::Result<()>;
     fn remove(&self, name: &str) -> io::Result<()>;
     /// Fsyncs the directory, which makes the names of its files durable.
     fn sync(&self) -> io::Result<()>;

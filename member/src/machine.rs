@@ -1,5 +1,6 @@
 //! What an application implements.
 
+use std::hash::Hasher;
 use std::io::{self, BufRead, Write};
 use std::time::SystemTime;
 
@@ -82,8 +83,9 @@ pub trait StateMachine: Sized + Send + 'static {
     /// [`applied`](Self::applied).
     ///
     /// The member calls this method after each [`log_bytes`](crate::Config::log_bytes) of writes, except while a snapshot is
-    /// written or sent. It also calls the method before each snapshot, such as that of a backup, and again before it deletes the
-    /// snapshot's file. With shards the calls can come more often, because the shards share the log's budget and one journal.
+    /// written or sent. It also calls the method after each restore, before each snapshot, such as that of a backup, and again
+    /// before it deletes the snapshot's file. With shards the calls can come more often, because the shards share the log's budget
+    /// and one journal.
     /// After a call the storage is the only copy of those writes at this member.
     ///
     /// # Errors
@@ -105,9 +107,19 @@ pub trait StateMachine: Sized + Send + 'static {
     /// [`LocalCluster::assert_equal_replicas`](crate::LocalCluster::assert_equal_replicas) compare between the replicas, at one
     /// index. Equal states must have equal digests, on every machine and in every release of the program.
     ///
-    /// Writes wait for this method. For a large state, keep the wrapping sum of the hashes of all rows up to date in `apply`. If
-    /// the database fails, log the error and return `None`, or panic: the replica is then reported as not compared.
+    /// Writes and reads wait for this method, so a large state implements [`digest_hasher`](Self::digest_hasher) instead. If the
+    /// database fails, log the error and return `None`, or panic: the replica is then reported as not compared.
     fn digest(&self) -> Option<u64> {
+        None
+    }
+
+    /// Returns a new hasher, whose hash of a snapshot serves as the [digest](Self::digest). The member passes it what a
+    /// [`frozen_view`](Self::frozen_view) writes, on another thread, while writes and reads go on. Without a view they wait for
+    /// [`save`](Self::save). With a hasher the member does not call `digest`.
+    ///
+    /// Equal states must save equal bytes. The algorithm must be the same on every machine and in every release of the program,
+    /// which rules out the standard library's `DefaultHasher`.
+    fn digest_hasher(&self) -> Option<Box<dyn Hasher + Send>> {
         None
     }
 }
@@ -135,8 +147,9 @@ pub trait Sharded: StateMachine<Answer = Vec<u8>> {
 
     /// Deletes all data whose key `is_own` rejects. A key is what the application passes to [`Shards::of`](crate::Shards::of).
     ///
-    /// Only a backup that is [split](crate::split_backup) into more shards needs this method: each new shard restores the state
-    /// of its parent, and then calls it. After a crash it is called again. It must not change [`applied`](StateMachine::applied).
+    /// Only a backup that is [split](crate::split_backup) into more shards needs this method: see
+    /// [`restore_own`](Self::restore_own). A start that finds the state restored already calls it again, until the new shard has
+    /// applied a write. It must not change [`applied`](StateMachine::applied).
     ///
     /// # Errors
     /// An error stops only this [replica](crate::Problem::FailedReplica). The default stops the member with
@@ -144,6 +157,20 @@ pub trait Sharded: StateMachine<Answer = Vec<u8>> {
     fn retain(&mut self, is_own: &dyn Fn(&[u8]) -> bool) -> io::Result<()> {
         let _ = is_own;
         Err(io::Error::other(CannotRetain))
+    }
+
+    /// Like [`restore`](StateMachine::restore), but keeps only the data whose key `is_own` accepts. After a backup was
+    /// [split](crate::split_backup), each new shard begins this way with the snapshot of its parent.
+    ///
+    /// The default restores everything, and then calls [`retain`](Self::retain). A database overrides it to skip the other rows,
+    /// so that each row is written once. It still needs `retain`.
+    ///
+    /// # Errors
+    /// As for `restore`.
+    fn restore_own(self, from: &mut dyn BufRead, is_own: &dyn Fn(&[u8]) -> bool) -> io::Result<Self> {
+        let mut state = self.restore(from)?;
+        state.retain(is_own)?;
+        Ok(state)
     }
 }
 

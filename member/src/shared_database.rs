@@ -41,6 +41,25 @@ pub trait SharedDatabase: Send + Sync + 'static {
     /// # Errors
     /// After an error the member warns, and tries again later.
     fn delete(&self, key: ReplicaKey) -> io::Result<()>;
+
+    /// Returns the free bytes that the database needs for its largest compaction. The member asks every two seconds, and refuses
+    /// writes before they take that room. It keeps at most half of the volume free for this.
+    fn room_needed(&self) -> u64 {
+        0
+    }
+
+    /// Gives the space of deleted and overwritten rows back to the file system. The member calls this every two seconds while
+    /// its disk is filling, so return at once if there is nothing to gain. A start on a full disk calls it before it opens the logs
+    /// and the states.
+    ///
+    /// The states go on running, and may be called at the same time. A stop waits for this method, so free a large database in
+    /// several calls.
+    ///
+    /// # Errors
+    /// After an error the member warns, and tries again later.
+    fn free_space(&self) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 /// Names the rows of one replica in a [`SharedDatabase`]. A shard that returns to a member gets a new key. Keys differ between

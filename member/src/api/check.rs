@@ -1,13 +1,14 @@
 //! The steps with which `raftring-ctl check` and a `LocalCluster` compare the digests of a group's replicas.
 //!
-//! 1. One member appends a check to the log. Each replica notes its digest when it gets there.
-//! 2. Each member with a replica returns that digest.
+//! 1. One member appends a check to the log. Each replica begins its digest when it gets there.
+//! 2. Each member with a replica returns that digest, once it is computed.
 //! 3. The caller stores the verdict: with shards in the table, and otherwise at each member whose state it concerns.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::apply::checks::{Digest, Verdict};
+use crate::apply::checks::Verdict;
+use crate::apply::digests::{Digest, PendingDigest};
 use crate::apply::progress::Progress;
 use crate::{Error, Pending, Refusal};
 
@@ -15,7 +16,7 @@ use crate::{Error, Pending, Refusal};
 pub(super) trait Checked {
     fn begin_check(&self, id: u64) -> CheckCall;
     /// Reads the local replica linearizably, so the check is applied unless a snapshot has covered it.
-    fn digest(&self, id: u64) -> Pending<Option<Digest>>;
+    fn digest(&self, id: u64) -> DigestCall;
     /// The id and the progress of the local replica, if that runs. The progress has the replica's marks.
     fn replica(&self) -> Option<(u64, Arc<Progress>)>;
     fn judge(&self, verdict: Verdict) -> Pending<()>;
@@ -41,5 +42,26 @@ impl CheckCall {
     /// Returns `None` if there is no outcome yet.
     pub(super) fn wait_timeout(&mut self, timeout: Duration) -> Option<Result<(), Error>> {
         (self.0)(timeout)
+    }
+}
+
+/// The request for the digest of the local replica.
+pub(super) enum DigestCall {
+    /// The replica has yet to get as far as the check.
+    Reading(Pending<PendingDigest>),
+    Hashing(PendingDigest),
+}
+
+impl DigestCall {
+    /// Waits up to `timeout` for each step. Returns this call if there is no outcome yet.
+    pub(super) fn wait_timeout(self, timeout: Duration) -> Result<Result<Option<Digest>, Error>, Self> {
+        let hashing = match self {
+            Self::Reading(read) => match read.wait_timeout(timeout).map_err(Self::Reading)? {
+                Ok(hashing) => hashing,
+                Err(error) => return Ok(Err(error)),
+            },
+            Self::Hashing(hashing) => hashing,
+        };
+        hashing.wait_timeout(timeout).map_err(Self::Hashing)
     }
 }

@@ -152,7 +152,9 @@ pub(super) fn compare_digests(members: &[(usize, &dyn LocalMember)]) -> Result<(
         let mut members_by_digest = BTreeMap::<_, Vec<_>>::new();
         for (at, groups) in groups.iter().filter(|(_, groups)| groups[group].1) {
             // A replica that has got a snapshot instead of the check has the state of another replica.
-            let Some(digest) = groups[group].0.digest(id).wait().map_err(failed)? else { continue };
+            let digest =
+                groups[group].0.digest(id).wait_timeout(Duration::MAX).unwrap_or(Err(Error::Unknown));
+            let Some(digest) = digest.map_err(failed)? else { continue };
             let value = digest.value.ok_or("the state machine has no `digest`, or that has panicked")?;
             members_by_digest.entry(value).or_default().push(*at);
         }

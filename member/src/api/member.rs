@@ -7,8 +7,8 @@ use std::{fmt, io};
 use raftring::Transport;
 
 use super::arena;
-use super::check::{CheckCall, Checked};
-use crate::apply::checks::{Digest, Verdict};
+use super::check::{CheckCall, Checked, DigestCall};
+use crate::apply::checks::Verdict;
 use crate::apply::progress::Progress;
 use crate::apply::work::{Caller, answering};
 use crate::group::conf_change_requests::ConfChangeRequest;
@@ -339,9 +339,9 @@ impl<S: StateMachine> Checked for Member<S> {
         CheckCall::new(self.write_once(ClientId(CHECK_CLIENT), id, CHECK_DATA))
     }
 
-    fn digest(&self, id: u64) -> Pending<Option<Digest>> {
+    fn digest(&self, id: u64) -> DigestCall {
         let progress = Arc::clone(self.0.progress());
-        self.read(move |_| progress.checks.digest(id))
+        DigestCall::Reading(self.read(move |_| progress.checks.digests.get(id)))
     }
 
     fn replica(&self) -> Option<(u64, Arc<Progress>)> {

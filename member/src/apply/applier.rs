@@ -1,6 +1,7 @@
 //! Runs the state machine. The applier gets writes, reads and snapshot requests through one queue, so it needs no lock: a read
 //! sees all writes before it, and a snapshot has the state at its index.
 
+use std::io::BufRead;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -9,8 +10,9 @@ use std::{io, iter};
 
 use bytes::Bytes;
 
-use super::checks::{AnswerHasher, Digest};
+use super::checks::AnswerHasher;
 use super::clients::Clients;
+use super::digests::{self, DigestJob};
 use super::kept_answers::{KeptAnswers, bytes_of};
 use super::progress::{Position, Progress};
 use super::saving::{self, Attempt, FREEZE_COPY, NotFrozen};
@@ -35,6 +37,8 @@ pub(crate) enum Outcome {
     Report(Report),
     /// A frozen view, which the caller must save on another thread.
     View(Box<StateView>),
+    /// A frozen view, which the caller must hash on another thread, or drop.
+    Digest(Box<DigestJob>),
 }
 
 pub(crate) struct StateView {
@@ -64,13 +68,23 @@ struct BatchedWrite<A> {
     reply: Option<Reply<A>>,
 }
 
+/// Tells the keys of a shard from the others.
+type IsOwn<'a> = &'a dyn Fn(&[u8]) -> bool;
+
 /// What only the applier of a shard has.
 struct ShardParts<S> {
     number: u16,
     count: u16,
-    /// `Sharded::retain`, for the shard with this number among so many.
-    retain: fn(&mut S, u16, u16) -> io::Result<()>,
+    /// `Sharded::retain` and `Sharded::restore_own`, which the bounds of the applier do not reach.
+    retain: fn(&mut S, IsOwn<'_>) -> io::Result<()>,
+    restore_own: fn(S, &mut dyn BufRead, IsOwn<'_>) -> io::Result<S>,
     hasher: AnswerHasher,
+}
+
+impl<S> ShardParts<S> {
+    fn is_own(&self, key: &[u8]) -> bool {
+        shard_of(key, self.count) == self.number
+    }
 }
 
 pub(crate) struct Applier<S: StateMachine> {
@@ -96,6 +110,8 @@ pub(crate) struct Applier<S: StateMachine> {
     buffers: Vec<Bytes>,
     /// The total size of the writes in the batch.
     batch_bytes: usize,
+    /// The digests that the present work has begun.
+    digest_jobs: Vec<DigestJob>,
     /// The position of the last `Work::Advance`, or of the last restored checkpoint. `progress` follows once the batch is
     /// applied.
     reached: Position,
@@ -105,9 +121,9 @@ pub(crate) struct Applier<S: StateMachine> {
 impl<S: Sharded> Applier<S> {
     /// Makes this the applier of the shard with this number.
     pub(crate) fn of_shard(self, number: u16, count: u16) -> Self {
-        let retain = |state: &mut S, number, count| state.retain(&|key| shard_of(key, count) == number);
+        let hasher = AnswerHasher::default();
         Self {
-            shard: Some(ShardParts { number, count, retain, hasher: AnswerHasher::default() }),
+            shard: Some(ShardParts { number, count, retain: S::retain, restore_own: S::restore_own, hasher }),
             clients: Clients::of_shard(count.into()),
             kept_answers: KeptAnswers::new(count.into()),
             ..self
@@ -133,6 +149,7 @@ impl<S: StateMachine> Applier<S> {
             clients: Clients::default(),
             batch: Vec::new(),
             batch_bytes: 0,
+            digest_jobs: Vec::new(),
             buffers: Vec::new(),
             reached: Position { index, ..Position::default() },
             logger,
@@ -154,7 +171,9 @@ impl<S: StateMachine> Applier<S> {
         let has_foreign_keys = checkpoint.head.has_foreign_keys && self.skipped <= last_write;
         // A shard begins without a file, from the state that the application has made.
         let is_initial = last_write == 0 && checkpoint.file_bytes.is_none();
-        if (self.skipped == 0 || self.skipped < last_write) && !is_initial {
+        let reads_file = (self.skipped == 0 || self.skipped < last_write) && !is_initial;
+        let split_shard = self.shard.as_ref().filter(|_| has_foreign_keys);
+        if reads_file {
             if checkpoint.file_bytes.is_none() {
                 let lost = format!(
                     "the state machine has write {}, but had synced write {last_write}",
@@ -163,7 +182,11 @@ impl<S: StateMachine> Applier<S> {
                 return Err(Failure::Damaged(lost));
             }
             let mut file = snapshot_file::read(dir, index, Arc::clone(&self.progress.unrestored))?;
-            self.state = self.state.restore(&mut file).map_err(|error| Failure::Restore(Arc::new(error)))?;
+            let restored = match split_shard {
+                Some(shard) => (shard.restore_own)(self.state, &mut file, &|key| shard.is_own(key)),
+                None => self.state.restore(&mut file),
+            };
+            self.state = restored.map_err(failure_of_restore)?;
             self.progress.unrestored.store(0, Relaxed);
             self.skipped = if Rule::NoWriteIsInSnapshotTwice.holds() { self.state.applied() } else { 0 };
             if self.skipped > self.reached.write_index() {
@@ -173,9 +196,9 @@ impl<S: StateMachine> Applier<S> {
                 );
                 slog::warn!(self.logger, "{}: {}", ahead, FREEZE_COPY);
             }
-        }
-        if has_foreign_keys {
-            self.drop_foreign_keys()?;
+        } else if let Some(shard) = split_shard {
+            // A crash may have come between the application's `restore` and its `retain`.
+            (shard.retain)(&mut self.state, &|key| shard.is_own(key)).map_err(failure_of_restore)?;
         }
         if let Some(shard) = &mut self.shard {
             // The present period lacks the answers to the writes in the snapshot.
@@ -186,17 +209,13 @@ impl<S: StateMachine> Applier<S> {
         self.last_write = last_write;
         self.time = time;
         self.clients = self.clients.restored(clients, expired_client);
+        if reads_file {
+            // A database then keeps the restored state through a kill, so each start gets further than the last one.
+            self.sync()?;
+        }
         self.progress.time.store(time, Relaxed);
         self.progress.advance(index, self.reached.write_index());
         Ok(self)
-    }
-
-    fn drop_foreign_keys(&mut self) -> Result<(), Failure> {
-        let Some(ShardParts { number, count, retain, .. }) = self.shard else { return Ok(()) };
-        retain(&mut self.state, number, count).map_err(|error| match error.get_ref() {
-            Some(cause) if cause.is::<CannotRetain>() => Failure::Layout(cause.to_string()),
-            _ => Failure::Restore(Arc::new(error)),
-        })
     }
 
     /// Does the work in order, and applies consecutive writes in batches. `done` gets the outcomes for the node.
@@ -216,7 +235,10 @@ impl<S: StateMachine> Applier<S> {
                 self.apply_batch()?;
             }
             match work {
-                Work::Apply(position, command, callers) => self.add(position, &command, callers)?,
+                Work::Apply(position, command, callers) => {
+                    self.add(position, &command, callers)?;
+                    self.digest_jobs.drain(..).for_each(|job| done(Outcome::Digest(Box::new(job))));
+                }
                 Work::Advance(position) => self.advance(position),
                 Work::Read(read) => read(Ok(&self.state)),
                 Work::Checkpoint(request) => done(self.checkpoint(*request, dir)?),
@@ -345,12 +367,22 @@ impl<S: StateMachine> Applier<S> {
         Ok(())
     }
 
-    /// Publishes the digest of the state before the write index `index`, unless the state was opened with later writes.
+    /// Begins the digest of the state before the write index `index`, unless the state was opened with later writes.
     fn note_digest(&mut self, check: u64, index: u64) -> Result<(), Failure> {
-        if self.skipped < index {
-            self.apply_batch()?;
-            let value = catching(|| Ok(self.state.digest())).unwrap_or(None);
-            self.progress.checks.publish_digest(check, Digest { index, value });
+        if self.skipped >= index {
+            return Ok(());
+        }
+        self.apply_batch()?;
+        let result = self.progress.checks.digests.begin(check, index);
+        let state = &self.state;
+        match catching(|| Ok(state.digest_hasher().map(|hasher| (hasher, state.frozen_view())))) {
+            Ok(Some((hasher, Some(view)))) => {
+                let saving = Arc::clone(&self.progress.saving);
+                self.digest_jobs.push(DigestJob { view, hasher, result, saving });
+            }
+            Ok(Some((hasher, None))) => result.publish(digests::hash(hasher, |to| state.save(to), |_| true)),
+            Ok(None) => result.publish(catching(|| Ok(state.digest())).unwrap_or(None)),
+            Err(_) => result.publish(None),
         }
         Ok(())
     }
@@ -478,5 +510,12 @@ impl<S: StateMachine> Applier<S> {
                 Ok(())
             }
         }))
+    }
+}
+
+fn failure_of_restore(error: io::Error) -> Failure {
+    match error.get_ref() {
+        Some(cause) if cause.is::<CannotRetain>() => Failure::Layout(cause.to_string()),
+        _ => Failure::Restore(Arc::new(error)),
     }
 }

@@ -1,8 +1,8 @@
 //! What a replica notes so that it can be compared with the others: hashes of its answers, and digests of its state.
 
-use std::collections::VecDeque;
 use std::sync::Mutex;
 
+use super::digests::Digests;
 use crate::error::lock;
 use crate::wal::record::StateMarks;
 use crate::wire::ids::ReplicaId;
@@ -10,9 +10,6 @@ use crate::wire::ids::ReplicaId;
 /// The writes whose times fall into one period of this length share a hash. All replicas see the same times, so they agree on the
 /// periods without storing anything.
 const PERIOD_MICROS: u64 = 5_000_000;
-
-/// A replica remembers the digests of this many checks, which may run at the same time.
-const DIGESTS_MAX: usize = 4;
 
 /// The hash of the answers to all writes from `first` to `last`. Two hashes can be compared if both indexes are equal.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -50,15 +47,6 @@ impl AnswerHasher {
     }
 }
 
-/// What a replica has found at a check.
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) struct Digest {
-    /// The write index of the check.
-    pub(crate) index: u64,
-    /// `None` if the state machine offers no digest.
-    pub(crate) value: Option<u64>,
-}
-
 /// What a comparison of the replicas of one group has found. The lists hold replica ids.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Verdict {
@@ -72,8 +60,7 @@ pub(crate) struct Verdict {
 #[derive(Default)]
 pub(crate) struct Checks {
     hashes: Mutex<LastHashes>,
-    /// The last digests, each with the id of its check.
-    digests: Mutex<VecDeque<(u64, Digest)>>,
+    pub(crate) digests: Digests,
     /// The node persists each change of the marks within a tick.
     marks: Mutex<StateMarks>,
     /// A difference that this member has found, and that the table does not have yet.
@@ -87,17 +74,6 @@ impl Checks {
 
     pub(super) fn publish_hashes(&self, hashes: LastHashes) {
         *lock(&self.hashes) = hashes;
-    }
-
-    /// Returns `None` unless the replica has applied that check. It may have got a later snapshot instead.
-    pub(crate) fn digest(&self, check: u64) -> Option<Digest> {
-        lock(&self.digests).iter().find(|(id, _)| *id == check).map(|(_, digest)| *digest)
-    }
-
-    pub(super) fn publish_digest(&self, check: u64, digest: Digest) {
-        let mut digests = lock(&self.digests);
-        digests.truncate(DIGESTS_MAX - 1);
-        digests.push_front((check, digest));
     }
 
     pub(crate) fn marks(&self) -> StateMarks {

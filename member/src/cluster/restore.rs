@@ -6,7 +6,7 @@ use super::gap::{self, Origin};
 use super::open::{self, UNFINISHED};
 use crate::apply::progress::Position;
 use crate::disk::{Dir, File as _};
-use crate::snapshot::backup::{self, Label};
+use crate::snapshot::backup::{self, Label, PartStore};
 use crate::snapshot::base::MemberBase;
 use crate::snapshot::checkpoint::SnapshotMeta;
 use crate::snapshot::snapshot_file;
@@ -60,7 +60,7 @@ pub(crate) fn restore_member(
         config.log_bytes,
         MemberBase { identity: identity.clone(), ..MemberBase::default() },
     )?;
-    let stored = backup::read_parts(label, backup, |label, file| backup::store(dir, label, file));
+    let stored = backup::read_parts(label, backup, |label, file| PartStore::new().store(dir, label, file));
     let checkpoint = match stored.and_then(|()| snapshot_file::checkpoint(dir, snapshot)) {
         Ok(checkpoint) => checkpoint,
         Err(failure) => {

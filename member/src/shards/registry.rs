@@ -182,7 +182,7 @@ impl ReplicaRegistry {
         &self.budget
     }
 
-    pub(super) const fn disk(&self) -> &DiskSpace {
+    pub(crate) const fn disk(&self) -> &DiskSpace {
         self.budget.disk()
     }
 

@@ -97,14 +97,15 @@ pub(crate) enum Awaited {
 pub(crate) struct StartWait {
     /// The result of [`awaited`] at the last poll. Each change counts as progress.
     last_awaited: Option<(usize, u64)>,
-    /// The most bytes of snapshots that were being received at any poll. A transfer that fails again and again does not raise it.
+    /// The highest `received` of any poll. A transfer that fails again and again does not raise it.
     most_received: u64,
     deadline: Duration,
     replicas_started_at: Option<Duration>,
 }
 
 impl StartWait {
-    /// `own` is the id of this member, and `received` the bytes of the snapshots that it is receiving.
+    /// `own` is the id of this member, and `received` the bytes of the snapshots that it is receiving, or has read to open its
+    /// states.
     pub(crate) fn poll<S: Sharded>(
         &mut self,
         router: &Router<S>,

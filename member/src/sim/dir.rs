@@ -122,6 +122,10 @@ impl Dir for SimDir {
         Ok(())
     }
 
+    fn link(&self, _: &str, _: &Self) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
     fn remove(&self, name: &str) -> io::Result<()> {
         self.begin_change()?;
         self.disk.remove(&self.path(name));

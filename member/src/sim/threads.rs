@@ -236,6 +236,7 @@ impl<C: Cluster> World<'_, C> {
                     self.input(at, Input::Applier(Ok(report)));
                 }
                 Outcome::View(view) => self.soon(10 * self.sync_time, at, Event::SaveView(view)),
+                Outcome::Digest(job) => job.run(&drop),
             }
         }
         Ok(Ok(()))

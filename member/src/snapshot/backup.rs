@@ -347,12 +347,30 @@ fn skip(file: &mut dyn Read) -> Result<(), Failure> {
     io::copy(file, &mut io::sink()).map(drop).map_err(|error| unreadable(&error))
 }
 
-/// Stores the snapshot file of one part.
-pub(crate) fn store(dir: &impl Dir, label: &Label, file: impl Read) -> Result<(), Failure> {
-    snapshot_file::copy(dir, label.index, file).map_err(|error| match error {
-        CopyError::Read(error) => unreadable(&error),
-        CopyError::Write(error) => error.into(),
-    })
+/// Stores the snapshot files of a backup's parts. After a split the children of a shard follow each other, and share one file.
+pub(crate) struct PartStore<D> {
+    /// The Raft index and the directory of the last part, if that has its parent's snapshot.
+    last_child: Option<(u64, D)>,
+}
+
+impl<D: Dir> PartStore<D> {
+    pub(crate) const fn new() -> Self {
+        Self { last_child: None }
+    }
+
+    pub(crate) fn store(&mut self, dir: &D, label: &Label, file: impl Read) -> Result<(), Failure> {
+        let stored = match self.last_child.take() {
+            Some((index, sibling)) if index == label.index => {
+                snapshot_file::copy_or_link(dir, index, file, &sibling)
+            }
+            _ => snapshot_file::copy(dir, label.index, file),
+        };
+        self.last_child = label.has_foreign_keys.then(|| (label.index, dir.clone()));
+        stored.map_err(|error| match error {
+            CopyError::Read(error) => unreadable(&error),
+            CopyError::Write(error) => error.into(),
+        })
+    }
 }
 
 pub(crate) fn read_label(backup: &mut impl Read) -> Result<Label, Failure> {

@@ -16,9 +16,9 @@ use crate::{Failure, SHARDS_MAX};
 /// Returns a backup with more shards, for [`restore`](crate::restore) or [`restore_part`](crate::restore_part). `shards` is a
 /// multiple of the present number.
 ///
-/// The keys of an old shard belong to several new shards. Each of those begins with the whole state of the old shard, and drops
-/// the other keys through [`Sharded::retain`](crate::Sharded::retain) at its first start. So the restore needs the disk space of
-/// the backup times the factor, until each new shard has taken a snapshot.
+/// The keys of an old shard belong to several new shards. Each of those reads the snapshot of the old shard at its first start,
+/// and keeps its own keys through [`Sharded::restore_own`](crate::Sharded::restore_own). They share the snapshot's file, unless the
+/// file system has no hard links.
 ///
 /// ```no_run
 /// # fn job(config: raftring_member::Config) -> Result<(), Box<dyn std::error::Error>> {

@@ -125,6 +125,37 @@ pub(crate) fn copy(dir: &impl Dir, index: u64, from: impl Read) -> Result<(), Co
     })
 }
 
+/// Like [`copy`], but only links the file with this index in `twin` if `from` has the same bytes.
+pub(crate) fn copy_or_link<D: Dir>(
+    dir: &D,
+    index: u64,
+    mut from: impl Read,
+    twin: &D,
+) -> Result<(), CopyError> {
+    let file = twin.open(&name(index))?;
+    let mut twin_bytes = FileReader { end: file.size()?, file, offset: 0, remaining: Arc::default() };
+    let mut equal_bytes = 0;
+    let (mut own, mut other) = (Vec::new(), Vec::new());
+    loop {
+        next_piece(&mut from, &mut own).map_err(CopyError::Read)?;
+        next_piece(&mut twin_bytes, &mut other)?;
+        if own != other || own.is_empty() {
+            break;
+        }
+        equal_bytes += own.len() as u64;
+    }
+    if own == other && dir.link(&name(index), twin).is_ok() {
+        return Ok(dir.sync()?);
+    }
+    let equal_start = FileReader { offset: 0, end: equal_bytes, ..twin_bytes };
+    copy(dir, index, equal_start.chain(&*own).chain(from))
+}
+
+fn next_piece(from: impl Read, piece: &mut Vec<u8>) -> io::Result<usize> {
+    piece.clear();
+    from.take(limits().snapshot_buffer_bytes as u64).read_to_end(piece)
+}
+
 fn damaged(index: u64) -> Failure {
     Failure::Damaged(format!("{} is missing or damaged", name(index)))
 }
@@ -293,5 +324,20 @@ mod tests {
         }
         dir.disk.rename(&name(7), &name(8));
         assert!(read(&dir, 7).is_err() && read(&dir, 8).is_err());
+    }
+
+    #[test]
+    fn a_file_is_stored_whole_wherever_it_differs_from_its_twin() {
+        let piece = limits().snapshot_buffer_bytes;
+        let bytes = Vec::from_iter((0..3 * piece).map(|at| at as u8));
+        let twin = SimDir::default();
+        assert!(copy(&twin, 7, &bytes[..2 * piece]).is_ok());
+        let mut changed = bytes[..2 * piece].to_vec();
+        changed[piece + 1] ^= 1;
+        for own in [&bytes[..2 * piece], &bytes[..piece], &bytes[1..], &bytes, &changed] {
+            let dir = SimDir::default();
+            assert!(copy_or_link(&dir, 7, own, &twin).is_ok());
+            assert!(dir.disk.read(&name(7)).is_some_and(|stored| stored == own));
+        }
     }
 }

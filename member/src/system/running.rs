@@ -400,6 +400,8 @@ fn apply<S: StateMachine>(
 ) -> Result<(), Failure> {
     // The node asks for one snapshot at a time, so there is one such thread at most.
     let mut snapshot_thread = None;
+    // A digest ends as soon as a few later checks have begun, so there are few of these threads.
+    let mut digest_threads = Vec::<JoinHandle<()>>::new();
     let mut done = |outcome| match outcome {
         Outcome::Report(report) => inbox.push_report(Input::Applier(Ok(report))),
         Outcome::View(view) => {
@@ -411,6 +413,10 @@ fn apply<S: StateMachine>(
                 Err(failure) => inbox.push_report(Input::Applier(saving::report_of(failure))),
             }
         }
+        Outcome::Digest(job) => {
+            digest_threads.retain(|thread| !thread.is_finished());
+            digest_threads.extend(spawn("raft-digest", move || job.run(&drop)));
+        }
     };
     // Writes that have arrived meanwhile join a batch.
     let waiting = |first: Vec<Work<S>>| {
@@ -421,7 +427,9 @@ fn apply<S: StateMachine>(
     });
     let result =
         result.map(drop).inspect_err(|failure| inbox.push_report(Input::Applier(Err(failure.clone()))));
-    let _ = snapshot_thread.map(JoinHandle::join);
+    for thread in digest_threads.into_iter().chain(snapshot_thread) {
+        let _ = thread.join();
+    }
     result
 }
 

@@ -8,8 +8,7 @@ use bytes::Bytes;
 use raftring::{Answer, Reply};
 use serde_json::{Value, json};
 
-use crate::api::check::CheckCall;
-use crate::apply::checks::Digest;
+use crate::api::check::{CheckCall, DigestCall};
 use crate::{Backup, Error, Pending, RecoveredShard, Refusal};
 
 /// How long a request waits for the outcome before it gets the state "running".
@@ -36,7 +35,7 @@ pub(super) enum Underway {
     Recovery(Pending<RecoveredShard>),
     Check(CheckCall),
     Digest {
-        pending: Pending<Option<Digest>>,
+        pending: DigestCall,
         /// The fields of the outcome that describe the replica.
         replica: Value,
     },

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use super::{Replica, Shard, Shards};
 use crate::api::admin::ShardOperations;
-use crate::api::check::{CheckCall, Checked};
-use crate::apply::checks::{Digest, Verdict};
+use crate::api::check::{CheckCall, Checked, DigestCall};
+use crate::apply::checks::Verdict;
 use crate::apply::progress::Progress;
 use crate::shards::control::edits::Edit;
 use crate::shards::control::evidence::OperatorProbe;
@@ -19,9 +19,10 @@ impl<S: Sharded> Checked for Shard<S> {
         CheckCall::new(self.write_once(ClientId(CHECK_CLIENT), id, CHECK_DATA))
     }
 
-    fn digest(&self, id: u64) -> Pending<Option<Digest>> {
-        let replica = self.replica();
-        Replica(self.clone()).read(move |_| replica?.1.checks.digest(id))
+    fn digest(&self, id: u64) -> DigestCall {
+        // A replica that does not run has seen no check.
+        let progress = self.replica().map(|(_, progress)| progress).unwrap_or_default();
+        DigestCall::Reading(Replica(self.clone()).read(move |_| progress.checks.digests.get(id)))
     }
 
     fn replica(&self) -> Option<(u64, Arc<Progress>)> {

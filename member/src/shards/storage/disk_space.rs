@@ -2,11 +2,11 @@
 //!
 //! | free space is below | the disk is | then |
 //! |---|---|---|
-//! | the next level, and a margin | filling | spread replicas move to members that have room |
-//! | the next level, the reserve and the largest snapshot | full | the replicas accept no writes, but can be moved and backed up |
+//! | the next level, and a margin | filling | a database is asked to free space, and spread replicas move to members with room |
+//! | the next level, the reserve, the largest snapshot and a database's room | full | the replicas accept no writes, but can be moved and backed up |
 //! | half the reserve, and one growth of the journal | exhausted | the replicas accept no entries |
 //!
-//! Without spread shards no replica can move away, so the disk is full only when it is exhausted.
+//! Without spread shards no replica can move away, so a full disk keeps no room for the reserve or a snapshot.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -17,6 +17,9 @@ use crate::rules::Rule;
 
 /// The room that is kept for a snapshot is at most the volume divided by this.
 const SNAPSHOT_DIVISOR: u64 = 4;
+
+/// The room that is kept for a database is at most the volume divided by this, which is enough to copy all its rows.
+const DATABASE_DIVISOR: u64 = 2;
 
 /// The margin is the volume divided by this, or the size of all states if that is less. So a volume that mostly has other data moves
 /// no replica away as long as the states could double.
@@ -40,6 +43,8 @@ pub(crate) struct DiskSpace {
     queued_bytes: AtomicU64,
     snapshot_bytes: AtomicU64,
     margin_bytes: AtomicU64,
+    /// The bytes that the compactions of a shared database need.
+    database_bytes: AtomicU64,
 }
 
 impl DiskSpace {
@@ -53,6 +58,7 @@ impl DiskSpace {
             queued_bytes: 0.into(),
             snapshot_bytes: 0.into(),
             margin_bytes: 0.into(),
+            database_bytes: 0.into(),
         }
     }
 
@@ -62,7 +68,8 @@ impl DiskSpace {
 
     fn full_level(&self) -> u64 {
         let keeps_room = self.is_spread && Rule::FullDiskKeepsSnapshotRoom.holds();
-        self.exhausted_level() + if keeps_room { self.reserve + self.snapshot_bytes.load(Relaxed) } else { 0 }
+        let for_moves = if keeps_room { self.reserve + self.snapshot_bytes.load(Relaxed) } else { 0 };
+        self.exhausted_level() + for_moves + self.database_bytes.load(Relaxed)
     }
 
     /// A queued record needs space twice: in the journal, and for the flush of its backlog.
@@ -80,8 +87,13 @@ impl DiskSpace {
     }
 
     /// A burst of queued records makes no disk count as filling, although it may count as full for a moment.
+    pub(crate) fn is_short(&self) -> bool {
+        self.free_bytes() < self.full_level() + self.margin_bytes.load(Relaxed)
+    }
+
+    /// True if replicas must move away.
     pub(crate) fn is_filling(&self) -> bool {
-        self.is_spread && self.free_bytes() < self.full_level() + self.margin_bytes.load(Relaxed)
+        self.is_spread && self.is_short()
     }
 
     /// The bytes that snapshots may take.
@@ -123,6 +135,10 @@ impl DiskSpace {
         self.margin_bytes.store(total.min(self.volume_bytes / MARGIN_DIVISOR), Relaxed);
     }
 
+    pub(crate) fn publish_database_room(&self, bytes: u64) {
+        self.database_bytes.store(bytes.min(self.volume_bytes / DATABASE_DIVISOR), Relaxed);
+    }
+
     /// A worker calls this before it passes records to the journal.
     pub(crate) fn note_queued(&self, bytes: u64) {
         self.queued_bytes.fetch_add(bytes, Relaxed);
@@ -160,6 +176,21 @@ mod tests {
         assert_eq!(levels(3, 160, &[50; 10]), [true, false, false]);
         assert_eq!(levels(3, 65, &[50; 10]), [true, true, false]);
         assert_eq!(levels(3, 5, &[50; 10]), [true, true, true]);
+    }
+
+    #[test]
+    fn the_room_of_a_database_raises_the_levels_in_each_layout() {
+        for replicas in [0, 3] {
+            let config = Config { replicas, log_bytes: 10 * MIB, ..Config::new("a", "", [""]) };
+            let disk = DiskSpace::new(&config, 1_000 * MIB);
+            disk.publish_free_bytes(100 * MIB);
+            assert!(!disk.is_short() && !disk.is_full());
+            disk.publish_database_room(100 * MIB);
+            assert!(disk.is_short() && disk.is_full() && !disk.is_exhausted());
+            disk.publish_database_room(u64::MAX);
+            disk.publish_free_bytes(600 * MIB);
+            assert!(!disk.is_full());
+        }
     }
 
     #[test]

@@ -112,6 +112,11 @@ impl<D: Dir> UnopenedReplica<D> {
         ReplicaId(self.manifest.base.identity.id)
     }
 
+    /// True if the replica has a snapshot file, which its state may have to restore.
+    pub(crate) const fn has_snapshot(&self) -> bool {
+        self.manifest.base.checkpoint.file_bytes.is_some()
+    }
+
     /// Restores the state, and applies the entries that are known to be committed.
     pub(crate) fn resume<S: Sharded>(
         self,

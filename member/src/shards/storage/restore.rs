@@ -17,7 +17,7 @@ use crate::cluster::restore::{self, create_after_gap};
 use crate::disk::{Dir, File as _};
 use crate::shards::control::planner;
 use crate::shards::table::{Root, Table};
-use crate::snapshot::backup::{self, Label};
+use crate::snapshot::backup::{self, Label, PartStore};
 use crate::snapshot::checkpoint::SnapshotMeta;
 use crate::snapshot::snapshot_file;
 use crate::wal::manifest::{self, has_shards, mark_shards};
@@ -77,11 +77,12 @@ pub(crate) fn restore_part_in(
         snapshots: BTreeMap::new(),
     };
     let mut app_version = 0;
+    let mut files = PartStore::new();
     fill(dir, || {
         backup::read_some_parts(label, backup, is_own, |label, file| {
             app_version = label.app_version.max(app_version);
             let replica = dir.create_child(&directory_name(label.shard as u16, RESTORED_REPLICA))?;
-            backup::store(&replica, label, file)?;
+            files.store(&replica, label, file)?;
             part.snapshots.insert(label.shard, LastEntry::of(label));
             Ok(())
         })?;
@@ -158,13 +159,14 @@ fn restore_shards(
     let mut marks = BTreeMap::new();
     let mut highest = 0;
     let mut app_version = 0;
+    let mut files = PartStore::new();
     backup::read_parts(first, backup, |label, file| {
         app_version = label.app_version.max(app_version);
         let shard = label.shard as u16;
         let last = LastEntry::of(label);
         let base = table.first_base(shard, &root).expect("the only member has all shards");
         let dir = dir.create_child(&directory_name(shard, ReplicaId(base.identity.id)))?;
-        backup::store(&dir, label, file)?;
+        files.store(&dir, label, file)?;
         let checkpoint =
             snapshot_file::checkpoint(&dir, SnapshotMeta { index: last.index, ..SnapshotMeta::default() })?;
         highest = Position::of(&checkpoint, 0).write_index().max(highest);

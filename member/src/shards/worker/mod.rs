@@ -10,8 +10,10 @@
 //! | [`driver`], [`barrier`] | hold a node's outputs until its records are durable |
 //! | [`dispatch`] | passes the released outputs on |
 //! | [`state_tasks`] | opens the state machines, and keeps their work in order on a pool of threads |
+//! | [`admission`] | lets only a few restores, snapshots and digests run at once |
 //! | [`forced_append`] | makes the survivor of a recovery the only voter |
 
+pub(crate) mod admission;
 pub(crate) mod barrier;
 pub(crate) mod context;
 pub(crate) mod dispatch;

@@ -60,6 +60,11 @@ impl<S: Sharded> WorkQueue<S> {
         }
     }
 
+    /// True if the waiting work restores a snapshot, and so is bulk work.
+    pub(crate) fn has_restore(&self) -> bool {
+        self.work.iter().any(|work| matches!(work, Work::Restore(_)))
+    }
+
     /// The work for the present task. Later work gets another task, so that a busy shard starves no other.
     pub(crate) fn take_work(&mut self) -> Vec<Work<S>> {
         assert!(matches!(self.phase, Phase::Busy), "work is taken without the applier");

@@ -436,6 +436,7 @@ impl World<'_> {
                     self.state(at, shard).views += 1;
                     self.soon(10 * self.sync_time, at, Event::Own(ShardsEvent::SaveView(shard, view)));
                 }
+                Outcome::Digest(job) => job.run(&drop),
             }
         }
         Ok(Ok(()))

@@ -118,7 +118,7 @@ impl Leader {
             let work = self.work();
             let done = |outcome| match outcome {
                 Outcome::Report(report) => self.process.mail.tasks.push(Input::Applier(Ok(report))),
-                Outcome::View(_) => unreachable!("the list makes no copies"),
+                Outcome::View(_) | Outcome::Digest(_) => unreachable!("the list makes no copies"),
             };
             self.process.applier = Some(applier.run(work, &self.dir, done).expect("no failure"));
         }

@@ -1,37 +1,37 @@
 //! Opens and runs the state machines of all shards on a pool of threads.
 
-use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::{Duration, Instant};
 
 use raftring::{Group, GroupError, Transport};
 
+use super::bulk_work::BulkWork;
 use super::logger::ShardLoggers;
 use super::pool::{Pool, PoolSize, Task};
 use super::runtime::Mailbox;
 use super::states::States;
+use super::sweeper::Sweeper;
 use crate::apply::applier::{Applier, Outcome};
 use crate::apply::progress::Saving;
 use crate::apply::work::{Report, Work};
 use crate::disk::reserve;
 use crate::error::{catching, lock};
 use crate::group::ports::Input;
-use crate::limits::ELECTION_TICKS;
 use crate::shards::router::{Router, Signal};
 use crate::shards::storage::names::STATE;
 use crate::shards::storage::own_log::UnopenedReplica;
 use crate::shards::storage::replica_keys::{PublishedKeys, write_key_file};
+use crate::shards::worker::admission::JobKind;
 use crate::shards::worker::state_tasks::{WorkQueue, open_state};
 use crate::shards::worker::traffic::{Resumed, ShardEvent};
-use crate::system::directory::Directory;
+use crate::system::directory::{ByteMeter, Directory};
 use crate::system::room::application_bytes;
 use crate::system::snapshots::Sinks;
 use crate::{Failure, Sharded};
 
 /// The pool adds up to this many threads for state machines that hang. If more hang, the other shards wait.
 const HANGING_MAX: usize = 64;
-
-const VIEW_THREADS: PoolSize = PoolSize { usual: 2, most: 16, patience_ticks: 2 * ELECTION_TICKS };
 
 pub(super) struct Appliers<S: Sharded> {
     router: Arc<Router<S>>,
@@ -42,12 +42,12 @@ pub(super) struct Appliers<S: Sharded> {
     /// The state machine of each shard, from before its node starts until its replica is closed.
     open_states: Vec<Mutex<Option<Arc<OpenState<S>>>>>,
     state_pool: Arc<Pool>,
-    /// These threads save frozen views, and sweep a shared database.
-    view_pool: Arc<Pool>,
+    bulk_work: Arc<BulkWork>,
+    /// The bytes of snapshots that were read to open states.
+    restored_bytes: Arc<AtomicU64>,
+    sweeper: Option<Arc<Sweeper<S>>>,
     /// The member stops, so no further state machine is opened.
     is_closed: AtomicBool,
-    /// True if the last sweep has failed, so that only the first failure is logged.
-    has_sweep_failed: AtomicBool,
 }
 
 /// The tasks of a shard share this, and the last task drops the state machine.
@@ -83,7 +83,8 @@ impl<S: Sharded> Appliers<S> {
         keys: PublishedKeys,
         cpus: usize,
     ) -> Arc<Self> {
-        let state_threads = PoolSize { usual: cpus, most: cpus + HANGING_MAX, patience_ticks: 1 };
+        let state_threads = PoolSize { usual: cpus, most: cpus + HANGING_MAX };
+        let sweeper = states.database().map(|database| Sweeper::new(database, router, keys.clone()));
         Arc::new(Self {
             router: Arc::clone(router),
             transport,
@@ -92,9 +93,10 @@ impl<S: Sharded> Appliers<S> {
             loggers: ShardLoggers::new(router.config().logger.clone()),
             open_states: (0..router.registry().count()).map(|_| Mutex::default()).collect(),
             state_pool: Pool::new("raft-state", state_threads),
-            view_pool: Pool::new("raft-snapshot", VIEW_THREADS),
+            bulk_work: BulkWork::new(cpus),
+            restored_bytes: Arc::default(),
+            sweeper,
             is_closed: false.into(),
-            has_sweep_failed: false.into(),
         })
     }
 
@@ -118,40 +120,43 @@ impl<S: Sharded> Appliers<S> {
         self.state_pool.run([Box::new(move || drop(state)) as Task]);
     }
 
-    /// Begins to delete the rows of former replicas from a shared database.
-    pub(super) fn sweep(self: &Arc<Self>) {
-        let Some(database) = self.states.database().cloned() else { return };
-        let this = Arc::clone(self);
-        let sweep = move || {
-            let logger = &this.router.config().logger;
-            let result =
-                catching(|| Ok(database.sweep(this.keys.get(), logger, || this.is_closed.load(SeqCst))?));
-            let had_failed = this.has_sweep_failed.swap(result.is_err(), SeqCst);
-            if let Err(failure) = result
-                && !had_failed
-            {
-                slog::warn!(
-                    logger,
-                    "the rows of former replicas cannot be deleted from the database, and keep their space: {}",
-                    failure.reason()
-                );
-            }
-        };
-        self.view_pool.run([Box::new(sweep) as Task]);
+    pub(super) fn sweep(&self) {
+        if let Some(sweeper) = &self.sweeper {
+            sweeper.begin_round();
+        }
     }
 
-    /// Opens state machines on the pool. Each replica then starts at its worker, or fails there.
+    pub(super) fn restored_bytes(&self) -> Arc<AtomicU64> {
+        Arc::clone(&self.restored_bytes)
+    }
+
+    /// Opens state machines on other threads. Each replica then starts at its worker, or fails there.
     pub(super) fn open(self: &Arc<Self>, replicas: Vec<UnopenedReplica<Directory>>) {
-        let task = |replica: UnopenedReplica<Directory>| {
+        for mut replica in replicas {
             let this = Arc::clone(self);
-            let shard = replica.shard;
-            Box::new(move || match catching(|| this.resume(replica)) {
-                Ok(None) => {}
-                Ok(Some(resumed)) => this.router.push(shard, ShardEvent::Start(resumed)),
-                Err(failure) => this.router.push(shard, ShardEvent::Failed(failure)),
-            }) as Task
-        };
-        self.state_pool.run(replicas.into_iter().map(task));
+            if !replica.has_snapshot() {
+                self.state_pool.run([Box::new(move || this.start(replica)) as Task]);
+                continue;
+            }
+            let restored_bytes = self.restored_bytes();
+            let restore = move |meter: ByteMeter| {
+                replica.dir = replica.dir.metered(Arc::new(move |bytes| {
+                    restored_bytes.fetch_add(bytes, SeqCst);
+                    meter(bytes);
+                }));
+                this.start(replica);
+            };
+            self.bulk_work.run(JobKind::Restore, Box::new(restore));
+        }
+    }
+
+    fn start(&self, replica: UnopenedReplica<Directory>) {
+        let shard = replica.shard;
+        match catching(|| self.resume(replica)) {
+            Ok(None) => {}
+            Ok(Some(resumed)) => self.router.push(shard, ShardEvent::Start(resumed)),
+            Err(failure) => self.router.push(shard, ShardEvent::Failed(failure)),
+        }
     }
 
     /// Returns `None` if the member has stopped meanwhile.
@@ -161,7 +166,7 @@ impl<S: Sharded> Appliers<S> {
         }
         let shard = replica.shard;
         let id = replica.replica();
-        let dir = replica.dir.clone();
+        let dir = replica.dir.unmetered();
         let logger = self.loggers.of(shard);
         let app_version = self.router.config().app_version;
         let key = self.keys.get().of(shard, id);
@@ -212,25 +217,55 @@ impl<S: Sharded> Appliers<S> {
     fn task(self: &Arc<Self>, state: &Arc<OpenState<S>>, applier: Box<Applier<S>>) -> Task {
         let this = Arc::clone(self);
         let state = Arc::clone(state);
-        Box::new(move || this.apply(&state, applier))
+        Box::new(move || this.apply_or_queue(state, applier))
     }
 
-    /// One task of a state machine: it does the work that is waiting.
-    fn apply(self: &Arc<Self>, state: &Arc<OpenState<S>>, mut applier: Box<Applier<S>>) {
+    /// One task of a state machine: it does the work that is waiting, unless that must wait for a place among the bulk work.
+    fn apply_or_queue(self: Arc<Self>, state: Arc<OpenState<S>>, applier: Box<Applier<S>>) {
+        let mut queue = lock(&state.queue);
+        let has_restore = queue.has_restore();
+        let work = queue.take_work();
+        drop(queue);
+        if has_restore {
+            let bulk_work = Arc::clone(&self.bulk_work);
+            let restore = move |meter| self.apply(&state, applier, work, &state.dir.metered(meter));
+            bulk_work.run(JobKind::Restore, Box::new(restore));
+        } else {
+            self.apply(&state, applier, work, &state.dir);
+        }
+    }
+
+    fn apply(
+        self: &Arc<Self>,
+        state: &Arc<OpenState<S>>,
+        mut applier: Box<Applier<S>>,
+        work: Vec<Work<S>>,
+        dir: &Directory,
+    ) {
         let shard = state.shard;
         let began = Instant::now();
-        let work = lock(&state.queue).take_work().into_iter().take_while(|_| !state.dir.is_cancelled());
+        let work = work.into_iter().take_while(|_| !dir.is_cancelled());
+        // A job keeps its state open, because a view may read the state's rows or files.
         let done = |outcome| match outcome {
             Outcome::Report(report) => self.report(shard, Ok(report), began),
             Outcome::View(view) => {
                 let this = Arc::clone(self);
                 let state = Arc::clone(state);
-                let save = move || this.report(shard, catching(|| view.save(&state.dir)), began);
-                self.view_pool.run([Box::new(save) as Task]);
+                let save =
+                    move |meter| this.report(shard, catching(|| view.save(&state.dir.metered(meter))), began);
+                self.bulk_work.run(JobKind::View, Box::new(save));
+            }
+            Outcome::Digest(job) => {
+                let state = Arc::clone(state);
+                let hash = move |meter: ByteMeter| {
+                    job.run(&*meter);
+                    drop(state);
+                };
+                self.bulk_work.run(JobKind::View, Box::new(hash));
             }
         };
         let applied = catching(|| {
-            *applier = applier.run(work, &state.dir, done)?;
+            *applier = applier.run(work, dir, done)?;
             Ok(applier)
         });
         match applied {
@@ -280,7 +315,7 @@ impl<S: Sharded> Appliers<S> {
 
     pub(super) fn tick(&self) {
         self.state_pool.tick();
-        self.view_pool.tick();
+        self.bulk_work.tick();
     }
 
     /// Cancels the snapshots, waits for the rest of the work, and drops the state machines.
@@ -291,9 +326,15 @@ impl<S: Sharded> Appliers<S> {
                 state.saving.cancel();
             }
         }
-        for pool in [&self.state_pool, &self.view_pool] {
-            while !pool.finish(tick) {
-                pool.tick();
+        if let Some(sweeper) = &self.sweeper {
+            sweeper.finish(tick);
+        }
+        // A restore passes later work to the pool, and the pool passes restores and views on.
+        loop {
+            self.bulk_work.finish(tick);
+            self.state_pool.finish_all(tick);
+            if self.bulk_work.is_idle() && self.state_pool.is_idle() {
+                break;
             }
         }
         for state in self.open_states.iter().filter_map(|state| lock(state).take()) {

@@ -3,22 +3,23 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, TryLockError};
+use std::sync::{Arc, Mutex};
 
 use crate::disk::Dir as _;
+use crate::error::lock;
 use crate::shards::storage::replica_keys::ReplicaKeys;
 use crate::shards::storage::set_aside::replica_in;
 use crate::system::directory::Directory;
 use crate::{Failure, ReplicaKey, Sharded, SharedDatabase};
 
 /// The subdirectory of the data directory that the database gets.
-const DATABASE: &str = "database";
+pub(super) const DATABASE: &str = "database";
 
 pub(crate) struct Database<S> {
     // This field comes before `data`, so that the database is closed while the directory is still locked.
     application: Box<dyn SharedDatabase<State = S>>,
     data: Directory,
-    /// What the last successful sweep has seen. The lock is held during a sweep.
+    /// What the last successful sweep has seen.
     swept: Mutex<Option<Outline>>,
 }
 
@@ -52,19 +53,22 @@ impl<S: Sharded> Database<S> {
         self.application.open(shard, key)
     }
 
-    /// Deletes the rows of the replicas that have left. Returns at once while another sweep runs, and ends early if `is_stopping`.
+    pub(super) fn room_needed(&self) -> u64 {
+        self.application.room_needed()
+    }
+
+    pub(super) fn free_space(&self) -> io::Result<()> {
+        self.application.free_space()
+    }
+
+    /// Deletes the rows of the replicas that have left. The sweep ends early if `is_stopping`.
     pub(super) fn sweep(
         &self,
         keys: Arc<ReplicaKeys>,
         logger: &slog::Logger,
         is_stopping: impl Fn() -> bool,
     ) -> io::Result<()> {
-        let mut swept = match self.swept.try_lock() {
-            Ok(swept) => swept,
-            // The application's code has panicked in an earlier sweep.
-            Err(TryLockError::Poisoned(poisoned)) => poisoned.into_inner(),
-            Err(TryLockError::WouldBlock) => return Ok(()),
-        };
+        let mut swept = lock(&self.swept);
         let directories = self.data.names()?.into_iter().filter(|name| replica_in(name).is_some()).collect();
         let outline = Outline { keys, directories };
         if swept.as_ref() == Some(&outline) {

@@ -6,10 +6,12 @@
 //! | `raft-save` | the journal |
 //! | `raft-logs` | the own logs, and opening snapshot files |
 //! | `raft-state`, one for each CPU | the state machines; more while some hang |
-//! | `raft-snapshot`, two | frozen views; more while some hang |
+//! | `raft-snapshot`, two to four | restores, and the snapshots and digests of frozen views; more while some hang |
+//! | `raft-sweep` | frees space in a shared database |
 //! | `raft-table` | the supervisor, and the start and the stop of all other threads |
 
 mod appliers;
+mod bulk_work;
 mod database;
 mod disk_threads;
 mod logger;
@@ -19,3 +21,4 @@ mod raft_thread;
 pub(crate) mod running;
 mod runtime;
 mod states;
+mod sweeper;

@@ -11,14 +11,15 @@ use crate::system::host::spawn;
 /// A thread beyond the usual number exits after this time without a task.
 const IDLE_MAX: Duration = Duration::from_secs(10);
 
+/// The pool doubles after this many ticks in which tasks wait and none begins.
+const PATIENCE_TICKS: usize = 1;
+
 pub(super) type Task = Box<dyn FnOnce() + Send>;
 
 #[derive(Clone, Copy)]
 pub(super) struct PoolSize {
     pub(super) usual: usize,
     pub(super) most: usize,
-    /// The pool doubles after this many ticks in which tasks wait and none begins.
-    pub(super) patience_ticks: usize,
 }
 
 pub(super) struct Pool {
@@ -77,20 +78,32 @@ impl Pool {
     pub(super) fn tick(self: &Arc<Self>) {
         let mut state = lock(&self.state);
         state.stuck_ticks = if state.queue.is_empty() { 0 } else { state.stuck_ticks + 1 };
-        if state.stuck_ticks > self.size.patience_ticks {
+        if state.stuck_ticks > PATIENCE_TICKS {
             let more = state.threads.max(1).min(state.queue.len()).min(self.size.most - state.threads);
             self.grow(&mut state, more);
         }
     }
 
+    /// True if no task waits, and no thread is left.
+    pub(super) fn is_idle(&self) -> bool {
+        let state = lock(&self.state);
+        state.threads == 0 && state.queue.is_empty()
+    }
+
+    /// Returns when all tasks have run, and the threads have exited.
+    pub(super) fn finish_all(self: &Arc<Self>, tick: Duration) {
+        while !self.finish(tick) {
+            self.tick();
+        }
+    }
+
     /// Lets the threads exit when no task is left. Returns true if they have, within this time.
-    pub(super) fn finish(&self, timeout: Duration) -> bool {
+    fn finish(&self, timeout: Duration) -> bool {
         let mut state = lock(&self.state);
         state.is_closed = true;
         self.arrived.notify_all();
-        let waited = self.exited.wait_timeout_while(state, timeout, |state| state.threads > 0);
-        let (state, _) = waited.unwrap_or_else(PoisonError::into_inner);
-        state.threads == 0 && state.queue.is_empty()
+        drop(self.exited.wait_timeout_while(state, timeout, |state| state.threads > 0));
+        self.is_idle()
     }
 
     /// If the system has no more threads, a later tick tries again.
@@ -153,7 +166,7 @@ mod tests {
 
     #[test]
     fn tasks_that_hang_delay_the_others_only_until_the_pool_has_grown() {
-        let pool = Pool::new("test", PoolSize { usual: 1, most: 4, patience_ticks: 1 });
+        let pool = Pool::new("test", PoolSize { usual: 1, most: 4 });
         let (gate, (done, finished)) = (Arc::new(Mutex::new(())), channel());
         let closed = lock(&gate);
         let hang = |_| {

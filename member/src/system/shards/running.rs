@@ -2,15 +2,18 @@
 
 use std::num::NonZero;
 use std::path::Path;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
 use super::appliers::Appliers;
+use super::database::DATABASE;
 use super::main_thread::MainThread;
 use super::runtime::Runtime;
 pub(crate) use super::states::{OpenStates, States};
 use crate::apply::progress::Progress;
+use crate::disk::{Dir as _, reserve};
 use crate::error::{catching, lock};
 use crate::group::ports::Input;
 use crate::group::view::View;
@@ -59,9 +62,7 @@ impl<S: Sharded> RunningShards<S> {
         let volume_bytes = dir.volume_bytes()?;
         let config = files::fit_to_volume(config, volume_bytes);
         Budget::SHARDS.warn_if_over_limit(&config);
-        let opening = Opening::new(&dir, &config)?;
-        // A database that cannot be opened must fail the start before this member joins.
-        let states = open_states(&dir)?;
+        let (opening, states) = open_storage(&dir, &config, open_states)?;
         control.check()?;
 
         let cpus = thread::available_parallelism().map_or(1, NonZero::get);
@@ -89,6 +90,7 @@ impl<S: Sharded> RunningShards<S> {
             thread: None,
         };
         let appliers = Appliers::new(&runtime.router, root.transport().clone(), states, opening.keys(), cpus);
+        let restored_bytes = appliers.restored_bytes();
         let end = Arc::clone(&running.end);
         let address = running.calls.sender().address();
         let submitter = Arc::clone(running.calls.submitter());
@@ -108,11 +110,11 @@ impl<S: Sharded> RunningShards<S> {
             End::finish(&end, result);
         })?;
         running.thread = Some(OwnedThread::new(thread));
-        running.wait_for_replicas(control)?;
+        running.wait_for_replicas(control, &restored_bytes)?;
         Ok(running)
     }
 
-    fn wait_for_replicas(&self, control: &StartControl) -> Result<(), Failure> {
+    fn wait_for_replicas(&self, control: &StartControl, restored_bytes: &AtomicU64) -> Result<(), Failure> {
         let own = MemberId(self.root.identity().id);
         let mut wait = StartWait::default();
         loop {
@@ -120,13 +122,13 @@ impl<S: Sharded> RunningShards<S> {
             if let Some(result) = lock(&self.end).result.clone() {
                 return result;
             }
-            let received =
+            let received: u64 =
                 self.root.transport().receiving_snapshots().iter().map(|snapshot| snapshot.bytes).sum();
             match wait.poll(
                 &self.runtime.router,
                 || self.root.view(),
                 own,
-                received,
+                received + restored_bytes.load(Relaxed),
                 self.runtime.elapsed(),
             )? {
                 Awaited::Nothing => return Ok(()),
@@ -187,6 +189,26 @@ impl<S: Sharded> RunningShards<S> {
     pub(crate) fn ended(&self) -> Pending<(), Failure> {
         lock(&self.end).wait().answered_by(self.calls.sender().address(), || Failure::WouldDeadlock)
     }
+}
+
+/// Opens the logs and the states. A database that cannot be opened must fail the start before this member joins.
+fn open_storage<S: Sharded>(
+    dir: &Directory,
+    config: &Config,
+    open_states: OpenStates<S>,
+) -> Result<(Opening<Directory>, States<S>), Failure> {
+    let lacks_room = dir.free_bytes()? < reserve(config.log_bytes, dir.volume_bytes()?);
+    if !lacks_room || !dir.has(DATABASE)? {
+        return Ok((Opening::new(dir, config)?, open_states(dir)?));
+    }
+    // The replay of the journal writes to the disk, so the database goes first, and gives its garbage back.
+    let states = open_states(dir)?;
+    if let Some(database) = states.database()
+        && let Err(error) = database.free_space()
+    {
+        slog::warn!(config.logger, "the database cannot free its space: {}", error);
+    }
+    Ok((Opening::new(dir, config)?, states))
 }
 
 impl<S: Sharded> Drop for RunningShards<S> {

@@ -1,5 +1,6 @@
 //! What protects the application's state: versions, checks, repair, submitted writes, and more shards.
 
+mod bulk_work;
 mod checks;
 mod rebuilds;
 mod splits;

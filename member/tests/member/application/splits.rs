@@ -15,7 +15,7 @@ use crate::cluster::{Site, together};
 const KEYS: usize = 200;
 
 /// Returns a backup of 8 spread shards with one write for each key.
-fn backup() -> Cursor<Vec<u8>> {
+pub(super) fn backup() -> Cursor<Vec<u8>> {
     let cluster = start_sharded(1, Layout::spread(8, 3));
     let member = cluster.member(0);
     let writes = Vec::from_iter((0..KEYS).map(|key| member.of(key.to_string()).submit(key.to_string())));
@@ -27,7 +27,7 @@ fn backup() -> Cursor<Vec<u8>> {
     Cursor::new(bytes)
 }
 
-fn config(site: &Site, at: usize) -> Config {
+pub(super) fn config(site: &Site, at: usize) -> Config {
     let mut config = site.config(at);
     configure(&mut config);
     config.name = "local".to_owned();
