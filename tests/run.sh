@@ -7,7 +7,7 @@
 #                          lints
 #   tests/run.sh --all     both, with rolling upgrades from releases before 0.4.0, every combination of epoll and TLS,
 #                          the tests with aws-lc and the prost codec, three releases of etcd, more seeds, the advisories
-#                          of dependencies, and the recipes under systemd and podman
+#                          of dependencies, the recipes under systemd and podman, and the clients of Redis
 #   tests/run.sh STEP...   only these steps: the functions `step_*` in tests/steps/
 #
 # CONTRIBUTING.md lists the variables. The last line sums up all tests, and the exit status is 0 if every step passed.
@@ -38,7 +38,7 @@ long_steps() {
     in_background member_simulator simulations models
     run deployment faults etcd
     finish_background
-    [ "$all" = 0 ] || run other_features old_upgrades exhaustive dependents latest_openraft supervisors
+    [ "$all" = 0 ] || run other_features old_upgrades exhaustive dependents latest_openraft supervisors redis_clients
     [ "${RAFTRING_FUZZ:-0}" != 1 ] || run fuzz
 }
 

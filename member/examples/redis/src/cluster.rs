@@ -5,8 +5,10 @@ use futures_util::future::try_join_all;
 use raftring_member::{Error, Refusal, Shard, Shards};
 use serde::de::DeserializeOwned;
 
+use crate::budget::Charge;
 use crate::command::Command;
 use crate::messages::{Page, Query, Reply, Write, decode, encode};
+use crate::replies::Protocol;
 use crate::store::Store;
 
 /// How many keys of MGET or DEL are called at once.
@@ -15,8 +17,16 @@ const PARALLEL_KEYS: usize = 64;
 /// The most bytes of values in the reply to MGET.
 const VALUES_BYTES_MAX: usize = 64 << 20;
 
-pub(crate) async fn execute(shards: &Shards<Store>, command: Command) -> Reply {
-    call(shards, command).await.unwrap_or_else(|error| {
+const NO_MEMORY: &str = "TRYAGAIN the replies that clients have not read take all their memory";
+
+/// Clients choose their commands by the version of Redis, and wait until it has loaded its data.
+const REDIS_VERSION: &str = "7.0.0";
+const INFO: &str =
+    "redis_mode:standalone\r\n\r\n# Persistence\r\nloading:0\r\n\r\n# Replication\r\nrole:master\r\n";
+
+/// The values that the command reads are added to `charge`.
+pub(crate) async fn execute(shards: &Shards<Store>, command: Command, charge: &Charge) -> Reply {
+    call(shards, command, charge).await.unwrap_or_else(|error| {
         Reply::Error(match error {
             Error::Refused(refusal) if refusal.is_transient() => format!("TRYAGAIN {refusal}"),
             Error::Refused(refusal @ (Refusal::Leaving | Refusal::Ended | Refusal::FullDisk)) => {
@@ -29,13 +39,17 @@ pub(crate) async fn execute(shards: &Shards<Store>, command: Command) -> Reply {
     })
 }
 
-async fn call(shards: &Shards<Store>, command: Command) -> Result<Reply, Error> {
+async fn call(shards: &Shards<Store>, command: Command, charge: &Charge) -> Result<Reply, Error> {
     match command {
         Command::Ping(None) => Ok(Reply::Status("PONG".to_owned())),
         Command::Ping(message) => Ok(Reply::Value(message)),
-        Command::Get(key) => get(shards, key).await.map(Reply::Value),
+        Command::Echo(message) => Ok(Reply::Value(Some(message))),
+        Command::Hello(protocol) => Ok(hello(protocol.unwrap_or(Protocol::Resp2))),
+        Command::Info => Ok(text(&format!("# Server\r\nredis_version:{REDIS_VERSION}\r\n{INFO}"))),
+        Command::Quit => Ok(Reply::ok()),
+        Command::Get(key) => get(shards, key, charge).await,
         Command::Write(change) => write(shards, change).await,
-        Command::GetMany(keys) => get_many(shards, &keys).await,
+        Command::GetMany(keys) => get_many(shards, &keys, charge).await,
         Command::DeleteMany(keys) => delete_many(shards, &keys).await,
         Command::Count => {
             let counts = try_join_all(shards.query_all(encode(&Query::Count))).await?;
@@ -44,6 +58,23 @@ async fn call(shards: &Shards<Store>, command: Command) -> Result<Reply, Error> 
         Command::Scan { cursor, count } => scan(shards, cursor, count).await,
         Command::Invalid(error) => Ok(Reply::Error(error)),
     }
+}
+
+fn text(text: &str) -> Reply {
+    Reply::Value(Some(Bytes::copy_from_slice(text.as_bytes())))
+}
+
+fn hello(protocol: Protocol) -> Reply {
+    let fields = [
+        ("server", text("raftring-redis")),
+        ("version", text(REDIS_VERSION)),
+        ("proto", Reply::Integer(protocol as i64)),
+        ("id", Reply::Integer(0)),
+        ("mode", text("standalone")),
+        ("role", text("master")),
+        ("modules", Reply::List(Vec::new())),
+    ];
+    Reply::Map(fields.map(|(name, value)| (name.to_owned(), value)).into())
 }
 
 /// `submit` repeats the write across elections and replica moves, and applies it only once.
@@ -55,19 +86,29 @@ async fn query<T: DeserializeOwned>(shard: Shard<Store>, query: Query) -> Result
     Ok(decode(&shard.query(encode(&query)).await?))
 }
 
-async fn get(shards: &Shards<Store>, key: Bytes) -> Result<Option<Bytes>, Error> {
-    query(shards.of(&key), Query::Get { key }).await
+async fn get(shards: &Shards<Store>, key: Bytes, charge: &Charge) -> Result<Reply, Error> {
+    let value = Reply::Value(query(shards.of(&key), Query::Get { key }).await?);
+    Ok(if charge.try_add(value.value_bytes()) { value } else { Reply::Error(NO_MEMORY.to_owned()) })
 }
 
-async fn get_many(shards: &Shards<Store>, keys: &[Bytes]) -> Result<Reply, Error> {
+async fn get_many(shards: &Shards<Store>, keys: &[Bytes], charge: &Charge) -> Result<Reply, Error> {
     let mut values = Vec::new();
+    let mut bytes = 0;
     for keys in keys.chunks(PARALLEL_KEYS) {
-        values.extend(try_join_all(keys.iter().map(|key| get(shards, key.clone()))).await?);
-        if values.iter().flatten().map(Bytes::len).sum::<usize>() > VALUES_BYTES_MAX {
-            return Ok(Reply::Error(format!("ERR the values have more than {VALUES_BYTES_MAX} bytes")));
+        for value in try_join_all(keys.iter().map(|key| get(shards, key.clone(), charge))).await? {
+            bytes += value.value_bytes();
+            match value {
+                Reply::Error(_) => return Ok(value),
+                _ if bytes > VALUES_BYTES_MAX => {
+                    return Ok(Reply::Error(format!(
+                        "ERR the values have more than {VALUES_BYTES_MAX} bytes"
+                    )));
+                }
+                _ => values.push(value),
+            }
         }
     }
-    Ok(Reply::List(values.into_iter().map(Reply::Value).collect()))
+    Ok(Reply::List(values))
 }
 
 async fn delete_many(shards: &Shards<Store>, keys: &[Bytes]) -> Result<Reply, Error> {

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use crate::messages::{NOT_AN_INTEGER, Write, integer};
+use crate::replies::Protocol;
 
 const KEY_BYTES_MAX: usize = 16 << 10;
 const VALUE_BYTES_MAX: usize = 1 << 20;
@@ -18,6 +19,11 @@ const SYNTAX_ERROR: &str = "ERR syntax error";
 
 pub(crate) enum Command {
     Ping(Option<Bytes>),
+    Echo(Bytes),
+    /// Without a version, the connection keeps its protocol.
+    Hello(Option<Protocol>),
+    Info,
+    Quit,
     Get(Bytes),
     Write(Write),
     GetMany(Vec<Bytes>),
@@ -41,6 +47,10 @@ impl Command {
         let lowercase = String::from_utf8_lossy(name).to_ascii_lowercase();
         Ok(match (&*lowercase, arguments) {
             ("ping", [] | [_]) => Self::Ping(arguments.first().cloned()),
+            ("echo", [message]) => Self::Echo(message.clone()),
+            ("hello", _) => Self::Hello(parse_hello(arguments)?),
+            ("info", _) => Self::Info,
+            ("quit", _) => Self::Quit,
             ("get", [key]) => Self::Get(checked_key(key)?),
             ("set", [key, value, options @ ..]) => Self::Write(parse_set(key, value, options)?),
             ("incr", [key]) => Self::Write(Write::Increment { key: checked_key(key)?, by: 1 }),
@@ -54,7 +64,7 @@ impl Command {
             ("mget", [_, ..]) => Self::GetMany(keys()?),
             ("dbsize", []) => Self::Count,
             ("scan", [cursor, options @ ..]) => parse_scan(cursor, options)?,
-            ("ping" | "get" | "set" | "incr" | "incrby" | "del" | "mget" | "dbsize" | "scan", _) => {
+            ("ping" | "echo" | "get" | "set" | "incr" | "incrby" | "del" | "mget" | "dbsize" | "scan", _) => {
                 return Err(format!("ERR wrong number of arguments for '{lowercase}' command"));
             }
             _ => return Err(unknown(name, arguments)),
@@ -77,6 +87,24 @@ fn checked_key(key: &Bytes) -> Result<Bytes, String> {
         return Err(format!("ERR a key has at most {KEY_BYTES_MAX} bytes"));
     }
     Ok(key.clone())
+}
+
+fn parse_hello(arguments: &[Bytes]) -> Result<Option<Protocol>, &'static str> {
+    let Some((version, options)) = arguments.split_first() else { return Ok(None) };
+    let protocol = match integer(version) {
+        Some(2) => Protocol::Resp2,
+        Some(3) => Protocol::Resp3,
+        Some(_) => return Err("NOPROTO unsupported protocol version"),
+        None => return Err("ERR Protocol version is not an integer or out of range"),
+    };
+    match options {
+        [] => Ok(Some(protocol)),
+        [option, _name] if option.eq_ignore_ascii_case(b"setname") => Ok(Some(protocol)),
+        [option, ..] if option.eq_ignore_ascii_case(b"auth") => {
+            Err("ERR this server has no passwords: give none")
+        }
+        _ => Err(SYNTAX_ERROR),
+    }
 }
 
 fn parse_set(key: &Bytes, value: &Bytes, mut options: &[Bytes]) -> Result<Write, String> {

@@ -1,37 +1,40 @@
 //! Reads requests, runs those of a pipeline at once where their order cannot show, and writes the replies in order.
 
 use std::io;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures_util::future::join_all;
-use futures_util::{Stream, StreamExt, stream};
+use futures_util::{FutureExt, Stream, StreamExt, stream};
 use raftring_member::Shards;
-use respite::{RespConfig, RespError, RespFrame, RespReader, RespWriter};
-use tokio::io::{AsyncWriteExt, DuplexStream, copy, duplex};
+use rustix::net::sockopt;
+use tokio::io::{AsyncWriteExt, BufReader};
 use tokio::net::tcp::OwnedReadHalf;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
+use crate::budget::Charge;
 use crate::cluster::execute;
 use crate::command::Command;
-use crate::messages::Reply;
+use crate::replies::{self, Replies};
+use crate::requests::{REQUEST_BYTES_MAX, read_request};
 use crate::store::Store;
 
 /// The member needs the rest of the usual 1,024 file descriptors.
 const CONNECTIONS_MAX: usize = 700;
 
-const REQUEST_BYTES_MAX: usize = 2 << 20;
-const WORDS_MAX: usize = 16 << 10;
-
-/// The most commands of one connection that run at once.
+/// The most commands of one connection that run at once. A new connection begins with the minimum, and doubles it.
+const PARALLEL_COMMANDS_MIN: usize = 2;
 const PARALLEL_COMMANDS_MAX: usize = 64;
 
-/// Many clients send a whole pipeline before they read. Once so many bytes of replies wait, no further command runs.
-const UNREAD_BYTES_MAX: usize = 64 << 20;
+/// After large replies, only so many commands run at once that their replies have about this size.
+const PARALLEL_REPLY_BYTES: usize = 2 << 20;
+
+/// The kernel probes a silent client after this time, and closes the connection if the client's machine is gone.
+const KEEPALIVE_IDLE: Duration = Duration::from_secs(60);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// How long the rest of an invalid request is discarded. A socket that closes with unread input may lose its last reply.
 const LINGER: Duration = Duration::from_secs(1);
@@ -65,11 +68,14 @@ pub(crate) async fn serve_all(
 
 async fn serve(socket: TcpStream, shards: Shards<Store>, mut closing: watch::Receiver<()>) -> io::Result<()> {
     socket.set_nodelay(true)?;
+    sockopt::set_tcp_keepidle(&socket, KEEPALIVE_IDLE)?;
+    sockopt::set_tcp_keepintvl(&socket, KEEPALIVE_INTERVAL)?;
+    sockopt::set_socket_keepalive(&socket, true)?;
     let (input, mut output) = socket.into_split();
-    let (replies, mut unread) = duplex(UNREAD_BYTES_MAX);
+    let (replies, send_replies) = replies::open(&mut output);
     let commands = commands(input).take_until(closing.changed());
-    // A client that has gone fails the copy, which also ends its commands.
-    tokio::try_join!(run(commands, &shards, RespWriter::new(replies)), copy(&mut unread, &mut output))?;
+    // A client that has gone fails the sending, which also ends its commands.
+    tokio::try_join!(run(commands, &shards, replies).map(Ok), send_replies)?;
     output.shutdown().await?;
     timeout(LINGER, discard_input(output.as_ref())).await?
 }
@@ -86,88 +92,59 @@ async fn discard_input(socket: &TcpStream) -> io::Result<()> {
     }
 }
 
-async fn run(
-    commands: impl Stream<Item = Command>,
-    shards: &Shards<Store>,
-    mut replies: RespWriter<DuplexStream>,
-) -> io::Result<()> {
-    let mut pipelines = pin!(commands.ready_chunks(PARALLEL_COMMANDS_MAX));
-    while let Some(mut pipeline) = pipelines.next().await {
+async fn run(commands: impl Stream<Item = (Command, usize)>, shards: &Shards<Store>, mut replies: Replies) {
+    let mut commands = pin!(commands.fuse());
+    let mut parallel = PARALLEL_COMMANDS_MIN;
+    while let Some(mut pipeline) = next_pipeline(commands.as_mut()).await {
         while !pipeline.is_empty() {
-            let must_wait =
-                |at: &usize| pipeline[..*at].iter().any(|earlier| pipeline[*at].must_follow(earlier));
+            replies.wait_for_room().await;
+            let must_wait = |at: &usize| {
+                *at == parallel || pipeline[..*at].iter().any(|earlier| pipeline[*at].must_follow(earlier))
+            };
             let independent = (1..pipeline.len()).find(must_wait).unwrap_or(pipeline.len());
-            let running = pipeline.drain(..independent).map(|command| execute(shards, command));
-            for reply in join_all(running).await {
-                write(&mut replies, reply).await.map_err(io::Error::other)?;
+            if let Command::Hello(protocol) = &mut pipeline[0] {
+                replies.protocol = *protocol.get_or_insert(replies.protocol);
             }
+            let charge = Charge::default();
+            let running = pipeline.drain(..independent).map(|command| execute(shards, command, &charge));
+            let results = join_all(running).await;
+            drop(charge);
+            let largest = results.iter().map(|reply| reply.value_bytes()).max().unwrap_or(0);
+            parallel =
+                (PARALLEL_REPLY_BYTES / largest.max(1)).clamp(1, PARALLEL_COMMANDS_MAX.min(2 * parallel));
+            results.into_iter().for_each(|reply| replies.push(reply));
+            replies.flush();
         }
     }
-    Ok(())
 }
 
-/// The commands of a client. An error of the protocol is the last one.
-fn commands(input: OwnedReadHalf) -> impl Stream<Item = Command> {
-    let mut limits = RespConfig::default();
-    limits.set_blob_limit(REQUEST_BYTES_MAX);
-    stream::unfold(Some(RespReader::new(input, limits)), |reader| async {
-        let mut reader = reader?;
-        match read_request(&mut reader).await {
+/// Waits for a command, and adds those that have arrived with it.
+async fn next_pipeline(mut commands: Pin<&mut impl Stream<Item = (Command, usize)>>) -> Option<Vec<Command>> {
+    let (first, mut bytes) = commands.next().await?;
+    let mut pipeline = vec![first];
+    while pipeline.len() < PARALLEL_COMMANDS_MAX
+        && bytes < REQUEST_BYTES_MAX
+        && let Some(Some((command, size))) = commands.next().now_or_never()
+    {
+        pipeline.push(command);
+        bytes += size;
+    }
+    Some(pipeline)
+}
+
+/// The commands of a client, each with the size of its words. An error of the protocol is the last one.
+fn commands(input: OwnedReadHalf) -> impl Stream<Item = (Command, usize)> {
+    stream::unfold(Some(BufReader::new(input)), |input| async {
+        let mut input = input?;
+        match read_request(&mut input).await {
             Ok(words) => {
                 let (name, arguments) = words.split_first()?;
                 // After a refused MULTI, the commands of the transaction would run one by one.
-                let goes_on = !name.eq_ignore_ascii_case(b"multi");
-                Some((Command::parse(name, arguments), goes_on.then_some(reader)))
+                let is_last = name.eq_ignore_ascii_case(b"multi") || name.eq_ignore_ascii_case(b"quit");
+                let bytes = words.iter().map(|word| word.len() + size_of_val(word)).sum();
+                Some(((Command::parse(name, arguments), bytes), (!is_last).then_some(input)))
             }
-            Err(cause) => Some((Command::Invalid(format!("ERR Protocol error: {cause}")), None)),
+            Err(cause) => Some(((Command::Invalid(format!("ERR Protocol error: {cause}")), 0), None)),
         }
     })
-}
-
-/// Returns the words of the next request, or none at the end of the input.
-///
-/// This does not use `RespReader::request`, which in respite 0.4 garbles an inline command after an escape sequence.
-async fn read_request(reader: &mut RespReader<OwnedReadHalf>) -> Result<Vec<Bytes>, String> {
-    let too_large = || format!("a request has at most {WORDS_MAX} words and {REQUEST_BYTES_MAX} bytes");
-    let malformed = || "expected an array of bulk strings; inline commands are not supported".to_owned();
-    let describe = |error| match error {
-        RespError::InvalidBlobLength => format!("invalid length: {}", too_large()),
-        _ => malformed(),
-    };
-    let count = match reader.frame().await.map_err(describe)? {
-        None => return Ok(Vec::new()),
-        Some(RespFrame::Array(count @ 1..=WORDS_MAX)) => count,
-        Some(RespFrame::Array(1..)) => return Err(too_large()),
-        Some(_) => return Err(malformed()),
-    };
-    let mut words = Vec::new();
-    let mut bytes = 0;
-    while words.len() < count {
-        let Some(RespFrame::BlobString(word)) = reader.frame().await.map_err(describe)? else {
-            return Err(malformed());
-        };
-        bytes += word.len();
-        if bytes > REQUEST_BYTES_MAX {
-            return Err(too_large());
-        }
-        words.push(word);
-    }
-    Ok(words)
-}
-
-async fn write(to: &mut RespWriter<DuplexStream>, reply: Reply) -> Result<(), RespError> {
-    match reply {
-        Reply::Status(text) => to.write_simple_string(text.as_bytes()).await,
-        Reply::Error(text) => to.write_simple_error(text.replace(['\r', '\n'], " ").as_bytes()).await,
-        Reply::Integer(number) => to.write_integer(number).await,
-        Reply::Value(Some(value)) => to.write_blob_string(&value).await,
-        Reply::Value(None) => to.write_nil().await,
-        Reply::List(items) => {
-            to.write_array(items.len()).await?;
-            for item in items {
-                Box::pin(write(to, item)).await?;
-            }
-            Ok(())
-        }
-    }
 }

@@ -1,18 +1,27 @@
-//! A linearizable store that speaks the Redis protocol, on spread shards, tokio and one fjall database for each member.
+//! A linearizable store that speaks the Redis protocol, on spread shards, tokio and LSM trees.
 //!
-//! A command passes through the modules in this order: `connection`, `command`, `cluster`, `store` and `rows`. This file starts and
-//! stops the member.
+//! A command passes through the modules in this order: `connection`, `requests`, `command`, `cluster`, `store`, `rows` and `tree`.
+//! Its reply returns through `replies`. This file starts and stops the member.
 
+mod budget;
 mod cluster;
 mod command;
 mod connection;
+mod database;
+mod expiry;
 mod messages;
+mod migration;
+mod replies;
+mod requests;
 mod rows;
 mod settings;
 mod store;
+mod tree;
 
+use std::env;
 use std::pin::pin;
 use std::process::ExitCode;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use raftring_member::{Failure, Shards};
@@ -21,8 +30,8 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use crate::rows::Database;
-use crate::settings::Settings;
+use crate::database::Database;
+use crate::settings::{HELP, Settings, vocabulary};
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -32,8 +41,25 @@ const REPLIES_WAIT_MAX: Duration = Duration::from_secs(20);
 
 #[tokio::main]
 async fn main() -> ExitCode {
-    let Err(failure) = run().await else { return ExitCode::SUCCESS };
-    eprintln!("raftring-redis: {failure}");
+    let result = match env::args_os().nth(1) {
+        None => run().await,
+        Some(argument) if argument == "--help" || argument == "-h" => {
+            print!("{HELP}");
+            Ok(())
+        }
+        Some(argument) => {
+            let advice = "this program takes its settings from the environment: see --help";
+            Err(Failure::Config { setting: "argument", advice: format!("{argument:?}: {advice}") })
+        }
+    };
+    let Err(failure) = result else { return ExitCode::SUCCESS };
+    match &failure {
+        Failure::Config { setting, advice } => {
+            eprintln!("raftring-redis: {}: {advice}", vocabulary(setting).unwrap_or(setting));
+        }
+        Failure::Layout(_) => eprintln!("raftring-redis: KV_SHARDS: {failure}"),
+        _ => eprintln!("raftring-redis: {failure}"),
+    }
     // The code tells a supervisor whether a restart can help.
     ExitCode::from(failure.exit_code())
 }
@@ -51,6 +77,9 @@ async fn run() -> Result<(), Failure> {
         shards = &mut starting => shards?,
         () = &mut signalled => return starting.cancel().await,
     };
+    for shard in shards.all() {
+        tokio::spawn(expiry::run(shards.clone(), shard));
+    }
     let (close_clients, closing) = watch::channel(());
     let clients = tokio::spawn(connection::serve_all(listener, shards.clone(), closing));
 
@@ -69,6 +98,11 @@ async fn run() -> Result<(), Failure> {
     }
     // This transfers the leaderships, so the other members need no election.
     shards.stop().await
+}
+
+/// A panic while a lock is held fails only that replica, so the others go on.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Completes at SIGTERM or SIGINT. SIGHUP is ignored from now on.

@@ -4,20 +4,37 @@
 //! and accept the command only once `Shards::app_version` has followed.
 
 use bytes::Bytes;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+
+/// The version of the application that has added [`Write::Expire`].
+pub(crate) const VERSION_OF_EXPIRE: u16 = 1;
 
 #[derive(Deserialize, Serialize)]
 pub(crate) enum Write {
-    Set { key: Bytes, value: Bytes, only_if_absent: bool, seconds: Option<u32> },
-    Delete { key: Bytes },
-    Increment { key: Bytes, by: i64 },
+    Set {
+        key: Bytes,
+        value: Bytes,
+        only_if_absent: bool,
+        seconds: Option<u32>,
+    },
+    Delete {
+        key: Bytes,
+    },
+    Increment {
+        key: Bytes,
+        by: i64,
+    },
+    /// Deletes some of the shard's expired keys, and answers with their number. It needs [`VERSION_OF_EXPIRE`].
+    Expire,
 }
 
 impl Write {
-    pub(crate) const fn key(&self) -> &Bytes {
-        let (Self::Set { key, .. } | Self::Delete { key } | Self::Increment { key, .. }) = self;
-        key
+    /// The key of a client's write.
+    pub(crate) fn key(&self) -> &[u8] {
+        match self {
+            Self::Set { key, .. } | Self::Delete { key } | Self::Increment { key, .. } => key,
+            Self::Expire => &[],
+        }
     }
 }
 
@@ -46,6 +63,17 @@ pub(crate) enum Reply {
     Integer(i64),
     Value(Option<Bytes>),
     List(Vec<Self>),
+    Map(Vec<(String, Self)>),
+}
+
+impl Reply {
+    pub(crate) fn ok() -> Self {
+        Self::Status("OK".to_owned())
+    }
+
+    pub(crate) const fn value_bytes(&self) -> usize {
+        if let Self::Value(Some(value)) = self { value.len() } else { 0 }
+    }
 }
 
 pub(crate) const NOT_AN_INTEGER: &str = "ERR value is not an integer or out of range";
@@ -60,6 +88,6 @@ pub(crate) fn encode(message: &impl Serialize) -> Vec<u8> {
     postcard::to_stdvec(message).expect("every message can be encoded")
 }
 
-pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> T {
+pub(crate) fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> T {
     postcard::from_bytes(bytes).expect("only this program encodes messages")
 }

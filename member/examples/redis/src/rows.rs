@@ -1,164 +1,189 @@
-//! The one database of a member, and the rows of one replica in it.
+//! The rows of one replica, and their index by expiry.
 //!
 //! ```text
-//!   key                              value
-//!   replica key                      the index of the replica's last write
-//!   replica key, name of a row       the row
+//!   key in the tree                             value
+//!   1, name of a row                            the row, which is a `Record`
+//!   2, expiry in microseconds, name of a row    the size of the row
 //! ```
 //!
-//! All rows are in one keyspace with one journal, so a crash keeps a change only with all earlier ones.
+//! The index follows from the rows alone, so it is the same at all replicas, and no snapshot has it.
 
-use std::ops::Bound::{Excluded, Included, Unbounded};
-use std::path::Path;
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::{io, process};
+use std::thread::Thread;
+use std::time::{SystemTime, UNIX_EPOCH};
 
-use fjall::{Keyspace, KeyspaceCreateOptions, PersistMode, Readable, Slice};
-use raftring_member::{ReplicaKey, SharedDatabase};
+use bytes::Bytes;
+use lsm_tree::Slice;
+use serde::{Deserialize, Serialize};
 
-use crate::store::Store;
+use crate::messages::{decode, encode};
+use crate::tree::{Change, Tree};
 
-const MEMTABLE_BYTES: u64 = 16 << 20;
-const OPEN_FILES_MAX: usize = 64;
+const ROWS: u8 = 1;
+const EXPIRIES: u8 = 2;
 
-/// The tables are compacted when former replicas take their size divided by this.
-const GARBAGE_DIVISOR: u64 = 4;
+/// The bytes before the name in a key of the index.
+const EXPIRY_PREFIX_BYTES: usize = 9;
 
-/// An error of the database concerns all replicas, and must not become an answer. So the member exits, and the others go on.
-fn or_exit<T>(result: fjall::Result<T>) -> T {
-    result.unwrap_or_else(|error| {
-        eprintln!("raftring-redis: the database fails ({error}): make room on its disk, or rejoin with an empty directory");
-        process::exit(1)
-    })
+#[derive(Deserialize, Serialize)]
+pub(crate) struct Record {
+    pub(crate) value: Bytes,
+    pub(crate) expiry: Option<SystemTime>,
 }
 
-fn first_bytes(bytes: &[u8]) -> [u8; 8] {
-    *bytes.first_chunk().expect("each key and each index has eight bytes")
+/// A record that is read without a copy of its value.
+#[derive(Deserialize)]
+struct RecordView<'a> {
+    _value: &'a [u8],
+    expiry: Option<SystemTime>,
 }
 
-#[derive(Clone)]
-pub(crate) struct Database {
-    fjall: fjall::Database,
-    keyspace: Keyspace,
-    /// The size of the replicas that were deleted since the last compaction.
-    garbage_bytes: Arc<AtomicU64>,
+pub(crate) fn expiry_of(row: &[u8]) -> Option<SystemTime> {
+    decode::<RecordView<'_>>(row).expiry
 }
 
-impl Database {
-    pub(crate) fn open(dir: &Path) -> io::Result<Self> {
-        // Raft's log has every write, so the journal may stay in its buffer until `sync_applied`.
-        let builder = fjall::Database::builder(dir).manual_journal_persist(true);
-        let fjall = builder.max_cached_files(Some(OPEN_FILES_MAX)).open().map_err(io::Error::other)?;
-        let options =
-            KeyspaceCreateOptions::default().manual_journal_persist(true).max_memtable_size(MEMTABLE_BYTES);
-        let keyspace = fjall.keyspace("rows", || options).map_err(io::Error::other)?;
-        Ok(Self { fjall, keyspace, garbage_bytes: Arc::default() })
-    }
-
-    fn rows(&self, replica: ReplicaKey) -> Rows {
-        Rows { database: self.clone(), prefix: replica.0 }
-    }
-
-    /// A deletion only adds tombstones. Without later writes nothing else would free the space.
-    fn compact_if_due(&self, deleted_bytes: u64) -> io::Result<()> {
-        let garbage = self.garbage_bytes.fetch_add(deleted_bytes, Relaxed) + deleted_bytes;
-        let size = self.keyspace.disk_space();
-        let volume = rustix::fs::statvfs(self.keyspace.path())?;
-        // A compaction copies the live rows, and must not fill the disk.
-        let has_room = volume.f_bavail * volume.f_frsize > 2 * size.saturating_sub(garbage);
-        if garbage > size / GARBAGE_DIVISOR && has_room {
-            self.garbage_bytes.store(0, Relaxed);
-            or_exit(self.keyspace.rotate_memtable_and_wait());
-            or_exit(self.keyspace.major_compact());
-            // fjall deletes the old tables at a later rotation.
-            or_exit(self.keyspace.remove([0; 8]));
-            or_exit(self.keyspace.rotate_memtable_and_wait());
-        }
-        Ok(())
-    }
+fn row_key(name: &[u8]) -> Vec<u8> {
+    [&[ROWS], name].concat()
 }
 
-impl SharedDatabase for Database {
-    type State = Store;
-
-    fn open(&self, _shard: u16, key: ReplicaKey) -> io::Result<Store> {
-        Ok(Store::open(self.rows(key)))
-    }
-
-    fn replicas(&self) -> io::Result<Vec<ReplicaKey>> {
-        let mut replicas = Vec::new();
-        let mut from = Some(0_u64);
-        while let Some(row) = from.and_then(|from| self.keyspace.range(from.to_be_bytes()..).next()) {
-            let prefix = first_bytes(&or_exit(row.key()));
-            replicas.push(ReplicaKey(prefix));
-            from = u64::from_be_bytes(prefix).checked_add(1);
-        }
-        Ok(replicas)
-    }
-
-    fn delete(&self, key: ReplicaKey) -> io::Result<()> {
-        self.compact_if_due(self.rows(key).clear())
-    }
+fn expiry_key(expiry: SystemTime, name: &[u8]) -> Vec<u8> {
+    let micros = expiry.duration_since(UNIX_EPOCH).unwrap_or_default().as_micros() as u64;
+    [&[EXPIRIES][..], &micros.to_be_bytes(), name].concat()
 }
 
-/// The rows of one replica. Their names are not empty.
+fn without_prefix((key, row): (Slice, Slice)) -> (Slice, Slice) {
+    (key[1..].into(), row)
+}
+
 pub(crate) struct Rows {
-    database: Database,
-    prefix: [u8; 8],
+    tree: Arc<Tree>,
+    /// The size at which the memtable is sealed, and the thread that flushes it then.
+    memtable_bytes: Arc<AtomicU64>,
+    flusher: Thread,
+    /// No key of the index is below this one, so a search skips the tombstones of earlier keys. It is `None` without any key.
+    first_expiry: Option<Vec<u8>>,
 }
 
 impl Rows {
-    fn key(&self, name: &[u8]) -> Vec<u8> {
-        [&self.prefix, name].concat()
-    }
-
-    pub(crate) fn get(&self, name: &[u8]) -> Option<Slice> {
-        or_exit(self.database.keyspace.get(self.key(name)))
+    pub(crate) fn new(tree: Arc<Tree>, memtable_bytes: Arc<AtomicU64>, flusher: Thread) -> Self {
+        let first_expiry = tree.range(vec![EXPIRIES]..).next().map(|(key, _)| key.to_vec());
+        Self { tree, memtable_bytes, flusher, first_expiry }
     }
 
     pub(crate) fn applied(&self) -> u64 {
-        self.get(&[]).map_or(0, |index| u64::from_be_bytes(first_bytes(&index)))
+        self.tree.applied()
     }
 
-    /// Stores the index of the last write in one transaction with the row that it changes. A change without a value deletes.
-    pub(crate) fn commit(&self, applied: u64, change: Option<(&[u8], Option<&[u8]>)>) {
-        let Database { fjall, keyspace, .. } = &self.database;
-        let mut batch = fjall.batch();
-        batch.insert(keyspace, self.prefix, applied.to_be_bytes());
-        match change {
-            Some((name, Some(value))) => batch.insert(keyspace, self.key(name), value),
-            Some((name, None)) => batch.remove(keyspace, self.key(name)),
-            None => {}
+    pub(crate) fn get(&self, name: &[u8]) -> Option<Record> {
+        self.tree.get(&row_key(name)).map(|row| decode(&row))
+    }
+
+    /// Returns the names and rows from this name on, in order.
+    pub(crate) fn scan(&self, from: &[u8]) -> impl Iterator<Item = (Slice, Slice)> + use<> {
+        self.tree.range(row_key(from)..vec![EXPIRIES]).map(without_prefix)
+    }
+
+    /// Returns all names and rows, in order. Later changes do not show.
+    pub(crate) fn frozen_scan(&self) -> impl Iterator<Item = (Slice, Slice)> + Send + use<> {
+        let rows = self.tree.frozen_range(vec![ROWS]..vec![EXPIRIES]);
+        self.flusher.unpark();
+        rows.map(without_prefix)
+    }
+
+    /// Notes the index of a write that changes nothing.
+    pub(crate) fn keep(&self, applied: u64) {
+        self.commit(applied, Vec::new(), 0);
+    }
+
+    pub(crate) fn put(&mut self, applied: u64, name: &[u8], record: &Record) {
+        // Without any expiry, the old row need not be read.
+        let old = self.first_expiry.as_ref().and_then(|_| self.tree.get(&row_key(name)));
+        let row = encode(record);
+        let mut changes = Vec::from_iter(old.and_then(|old| unindex(name, &old)));
+        changes.extend(self.index(name, &row));
+        changes.push((row_key(name), Some(row)));
+        self.commit(applied, changes, 0);
+    }
+
+    /// Returns the row, if there was one.
+    pub(crate) fn delete(&self, applied: u64, name: &[u8]) -> Option<Slice> {
+        let old = self.tree.get(&row_key(name));
+        let mut changes = Vec::new();
+        if let Some(old) = &old {
+            changes.extend(unindex(name, old));
+            changes.push((row_key(name), None));
         }
-        or_exit(batch.commit());
+        self.commit(applied, changes, old.as_ref().map_or(0, |old| name.len() + old.len()) as u64);
+        old
     }
 
-    /// Returns the names and values from this name on, in order. Later changes do not show.
-    pub(crate) fn scan(&self, from: &[u8]) -> impl Iterator<Item = (Slice, Slice)> + Send + use<> {
-        let prefix_bytes = self.prefix.len();
-        let end = u64::from_be_bytes(self.prefix).checked_add(1).map(|next| next.to_be_bytes().to_vec());
-        let start = if from.is_empty() { Excluded(self.key(from)) } else { Included(self.key(from)) };
-        let range = (start, end.map_or(Unbounded, Excluded));
-        self.database.fjall.snapshot().range(&self.database.keyspace, range).map(move |row| {
-            let (key, value) = or_exit(row.into_inner());
-            (key[prefix_bytes..].into(), value)
-        })
+    /// False if no row has expired by this time. It reads nothing from the tree.
+    pub(crate) fn may_have_expired(&self, now: SystemTime) -> bool {
+        self.first_expiry.as_ref().is_some_and(|first| *first < expiry_key(now, &[]))
     }
 
-    /// Deletes the index first, so that a replica that is half deleted counts as empty. Returns the size of the rows.
-    pub(crate) fn clear(&self) -> u64 {
-        let keyspace = &self.database.keyspace;
-        let mut bytes = 0;
-        for row in keyspace.prefix(self.prefix) {
-            let (key, value) = or_exit(row.into_inner());
-            bytes += (key.len() + value.len()) as u64;
-            or_exit(keyspace.remove(key));
+    /// Deletes up to `count` of the rows that have expired before `now`, the earliest first. Returns their number.
+    pub(crate) fn delete_expired(&mut self, applied: u64, now: SystemTime, count: usize) -> usize {
+        let end = expiry_key(now, &[]);
+        let mut index =
+            self.first_expiry.take().into_iter().flat_map(|first| self.tree.range(first..)).peekable();
+        let mut changes = Vec::new();
+        let mut deleted = 0;
+        let mut deleted_bytes = 0;
+        while let Some((key, size)) = index.next_if(|(key, _)| deleted < count && **key < *end) {
+            changes.extend([(row_key(&key[EXPIRY_PREFIX_BYTES..]), None), (key.to_vec(), None)]);
+            deleted += 1;
+            deleted_bytes += key.len() as u64 + decode::<u64>(&size);
         }
-        bytes
+        self.first_expiry = index.next().map(|(key, _)| key.to_vec());
+        self.commit(applied, changes, deleted_bytes);
+        deleted
+    }
+
+    /// Replaces all rows by these, whose names must ascend. The index of the last write stays 0 until the end, so after a crash the
+    /// member restores the snapshot again.
+    pub(crate) fn replace(
+        &mut self,
+        applied: u64,
+        rows: impl Iterator<Item = io::Result<(Vec<u8>, Vec<u8>)>>,
+    ) -> io::Result<()> {
+        self.tree.clear();
+        self.first_expiry = None;
+        Arc::clone(&self.tree).ingest(rows.map(|row| {
+            let (name, row) = row?;
+            if let Some(change) = self.index(&name, &row) {
+                self.commit(0, vec![change], 0);
+            }
+            io::Result::Ok((row_key(&name), row))
+        }))?;
+        self.keep(applied);
+        Ok(())
     }
 
     pub(crate) fn sync(&self) {
-        or_exit(self.database.fjall.persist(PersistMode::SyncData));
+        self.tree.sync();
     }
+
+    /// Returns the change that adds a row to the index, if the row expires.
+    fn index(&mut self, name: &[u8], row: &[u8]) -> Option<Change> {
+        let key = expiry_key(expiry_of(row)?, name);
+        if self.first_expiry.as_ref().is_none_or(|first| key < *first) {
+            self.first_expiry = Some(key.clone());
+        }
+        Some((key, Some(encode(&(row.len() as u64)))))
+    }
+
+    fn commit(&self, applied: u64, changes: Vec<Change>, deleted_bytes: u64) {
+        self.tree.commit(applied, changes, deleted_bytes);
+        if self.tree.seal_if_above(self.memtable_bytes.load(Relaxed)) {
+            self.flusher.unpark();
+        }
+    }
+}
+
+/// Returns the change that removes a row from the index, if the row expires.
+fn unindex(name: &[u8], row: &[u8]) -> Option<Change> {
+    Some((expiry_key(expiry_of(row)?, name), None))
 }

@@ -1,4 +1,4 @@
-//! The settings, from the environment. README.md lists them.
+//! The settings, from the environment.
 
 use std::env;
 use std::fmt::Display;
@@ -8,6 +8,25 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use raftring_member::{Config, Failure, Layout};
+
+use crate::messages::VERSION_OF_EXPIRE;
+
+pub(crate) const HELP: &str = "\
+A member of a linearizable store that speaks the Redis protocol. It takes its settings from the environment.
+
+KV_CLUSTER        the name of the cluster
+KV_DIR            the data directory
+KV_URL            where the other members reach this one, such as http://10.0.0.1:2380
+KV_MEMBERS        the URLs of the initial members, separated by commas. A later member lists any that run
+KV_CLIENT_LISTEN  the IP address and port for clients; by default 127.0.0.1:6379
+KV_SHARDS         the number of shards, which never changes; by default 64
+KV_TIMEOUT_MS     the timeout of a call; by default 5000. A write is repeated for six times as long
+KV_DRAIN_MS       how long the member still accepts clients after SIGTERM; by default 0
+
+RAFTRING_TOKEN or RAFTRING_TOKEN_FILE         the token with which raftring-ctl may make changes
+RAFTRING_CERT, RAFTRING_KEY, RAFTRING_CACERT  the files for TLS between the members
+RAFTRING_ZONE, RAFTRING_LEADER_PRIORITY       the member's zone, and its priority as a leader from 0 to 255
+";
 
 const REPLICAS: u8 = 3;
 const SHARDS: u16 = 64;
@@ -28,7 +47,8 @@ impl Settings {
         let url: String = required("KV_URL")?;
         let members: String = required("KV_MEMBERS")?;
         // `with_env` reads the token, the certificates, the zone and the leader priority.
-        let mut config = Config::new(name, url, [members]).with_env()?;
+        let mut config = Config::new(name, url, [members]).with_vocabulary(vocabulary).with_env()?;
+        config.app_version = VERSION_OF_EXPIRE;
         config.timeout = optional("KV_TIMEOUT_MS")?.map_or(config.timeout, Duration::from_millis);
         Ok(Self {
             dir: required("KV_DIR")?,
@@ -38,6 +58,23 @@ impl Settings {
             drain: Duration::from_millis(optional("KV_DRAIN_MS")?.unwrap_or(0)),
         })
     }
+}
+
+/// Names the library's settings and calls as this program's operators know them.
+pub(crate) fn vocabulary(name: &str) -> Option<&'static str> {
+    Some(match name {
+        "admin_token" => "RAFTRING_TOKEN",
+        "leader_priority" => "RAFTRING_LEADER_PRIORITY",
+        "members" => "KV_MEMBERS",
+        "name" => "KV_CLUSTER",
+        "timeout" => "KV_TIMEOUT_MS",
+        "tls" => "RAFTRING_CERT",
+        "url" => "KV_URL",
+        "zone" => "RAFTRING_ZONE",
+        "allow" => "`raftring-ctl allow`",
+        "cancel_removal" => "`raftring-ctl cancel-removal`",
+        _ => return None,
+    })
 }
 
 fn required<T: FromStr<Err: Display>>(setting: &'static str) -> Result<T, Failure> {

@@ -2,39 +2,27 @@
 //!
 //! The name of a row is a hash of the key, which orders a scan, and then the key. Its value is a [`Record`].
 
+use std::hash::Hasher;
 use std::io::{self, BufRead};
+use std::iter;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use raftring_member::{Entry, FrozenView, Sharded, StateMachine};
-use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
 use crate::messages::{NOT_AN_INTEGER, Page, Query, Reply, Write, decode, encode, integer};
-use crate::rows::Rows;
+use crate::rows::{Record, Rows, expiry_of};
+
+/// The most keys that one `Write::Expire` deletes. A release that changes it must raise `Config::app_version`.
+const EXPIRED_KEYS_MAX: usize = 1_000;
 
 pub(crate) struct Store {
     rows: Rows,
-    applied: u64,
 }
 
-#[derive(Deserialize, Serialize)]
-struct Record {
-    value: Bytes,
-    expiry: Option<SystemTime>,
-}
-
-impl Record {
-    fn if_alive(row: &[u8], now: SystemTime) -> Option<Self> {
-        Some(decode::<Self>(row)).filter(|record| record.expiry.is_none_or(|expiry| now < expiry))
-    }
-}
-
-/// What a write does to the row of its key.
-enum Change {
-    Keep,
-    Put(Record),
-    Delete,
+fn is_alive(expiry: Option<SystemTime>, now: SystemTime) -> bool {
+    expiry.is_none_or(|expiry| now < expiry)
 }
 
 fn row_name(key: &[u8]) -> Vec<u8> {
@@ -47,41 +35,55 @@ fn hash_and_key(name: &[u8]) -> (u32, &[u8]) {
 }
 
 impl Store {
-    pub(crate) fn open(rows: Rows) -> Self {
-        Self { applied: rows.applied(), rows }
+    pub(crate) const fn new(rows: Rows) -> Self {
+        Self { rows }
+    }
+
+    pub(crate) fn may_have_expired_keys(&self, now: SystemTime) -> bool {
+        self.rows.may_have_expired(now)
     }
 
     fn get(&self, key: &[u8], now: SystemTime) -> Option<Record> {
-        Record::if_alive(&self.rows.get(&row_name(key))?, now)
+        self.rows.get(&row_name(key)).filter(|record| is_alive(record.expiry, now))
     }
 
-    /// `now` is the time in the log, which is the same at all replicas.
-    fn decide(&self, write: Write, now: SystemTime) -> (Change, Reply) {
-        let error = |text: &str| (Change::Keep, Reply::Error(text.to_owned()));
+    /// Each change is stored with `index`. `now` is the time in the log, which is the same at all replicas.
+    fn write(&mut self, write: Write, index: u64, now: SystemTime) -> Reply {
         match write {
             Write::Set { key, only_if_absent: true, .. } if self.get(&key, now).is_some() => {
-                (Change::Keep, Reply::Value(None))
+                self.rows.keep(index);
+                Reply::Value(None)
             }
-            Write::Set { value, seconds, .. } => {
+            Write::Set { key, value, seconds, .. } => {
                 let expiry = seconds.map(|seconds| now + Duration::from_secs(seconds.into()));
-                (Change::Put(Record { value, expiry }), Reply::Status("OK".to_owned()))
+                self.rows.put(index, &row_name(&key), &Record { value, expiry });
+                Reply::ok()
             }
-            Write::Delete { key } => (Change::Delete, Reply::Integer(self.get(&key, now).is_some().into())),
-            Write::Increment { key, by } => {
-                let old = self.get(&key, now).unwrap_or_else(|| Record { value: "0".into(), expiry: None });
-                match integer(&old.value).map(|number| number.checked_add(by)) {
-                    None => error(NOT_AN_INTEGER),
-                    Some(None) => error("ERR increment or decrement would overflow"),
-                    Some(Some(sum)) => {
-                        (Change::Put(Record { value: sum.to_string().into(), ..old }), Reply::Integer(sum))
-                    }
-                }
+            Write::Delete { key } => {
+                let old = self.rows.delete(index, &row_name(&key));
+                Reply::Integer(old.is_some_and(|row| is_alive(expiry_of(&row), now)).into())
             }
+            Write::Increment { key, by } => self.increment(&key, by, index, now),
+            Write::Expire => Reply::Integer(self.rows.delete_expired(index, now, EXPIRED_KEYS_MAX) as i64),
         }
     }
 
+    fn increment(&mut self, key: &[u8], by: i64, index: u64, now: SystemTime) -> Reply {
+        let old = self.get(key, now).unwrap_or_else(|| Record { value: "0".into(), expiry: None });
+        let error = match integer(&old.value).map(|number| number.checked_add(by)) {
+            None => NOT_AN_INTEGER,
+            Some(None) => "ERR increment or decrement would overflow",
+            Some(Some(sum)) => {
+                self.rows.put(index, &row_name(key), &Record { value: sum.to_string().into(), ..old });
+                return Reply::Integer(sum);
+            }
+        };
+        self.rows.keep(index);
+        Reply::Error(error.to_owned())
+    }
+
     fn count(&self, now: SystemTime) -> i64 {
-        self.rows.scan(&[]).filter_map(|(_, row)| Record::if_alive(&row, now)).count() as i64
+        self.rows.scan(&[]).filter(|(_, row)| is_alive(expiry_of(row), now)).count() as i64
     }
 
     /// A page ends only between two hashes, because a cursor cannot tell keys with the same hash apart.
@@ -93,7 +95,7 @@ impl Store {
             if seen >= count && hash != last_hash {
                 return Page { keys, next: Some(hash) };
             }
-            keys.extend(Record::if_alive(&row, now).map(|_| Bytes::copy_from_slice(key)));
+            keys.extend(is_alive(expiry_of(&row), now).then(|| Bytes::copy_from_slice(key)));
             last_hash = hash;
         }
         Page { keys, next: None }
@@ -101,8 +103,8 @@ impl Store {
 
     /// A snapshot is the index of the last write, and then the name and the value of each row.
     fn view(&self) -> FrozenView {
-        let applied = self.applied;
-        let rows = self.rows.scan(&[]);
+        let applied = self.rows.applied();
+        let rows = self.rows.frozen_scan();
         Box::new(move |to| {
             to.write_all(&applied.to_be_bytes())?;
             for (name, value) in rows {
@@ -118,20 +120,11 @@ impl StateMachine for Store {
     type Answer = Vec<u8>;
 
     fn apply(&mut self, entry: Entry<'_>) -> Vec<u8> {
-        let write: Write = decode(entry.data);
-        let name = row_name(write.key());
-        let (change, reply) = self.decide(write, entry.time);
-        match change {
-            Change::Keep => self.rows.commit(entry.index, None),
-            Change::Put(record) => self.rows.commit(entry.index, Some((&name, Some(&encode(&record))))),
-            Change::Delete => self.rows.commit(entry.index, Some((&name, None))),
-        }
-        self.applied = entry.index;
-        encode(&reply)
+        encode(&self.write(decode(entry.data), entry.index, entry.time))
     }
 
     fn applied(&self) -> u64 {
-        self.applied
+        self.rows.applied()
     }
 
     fn sync_applied(&mut self) -> io::Result<bool> {
@@ -147,23 +140,12 @@ impl StateMachine for Store {
         self.view()(to)
     }
 
-    /// The index stays 0 until the end, so after a crash the member restores the snapshot again.
     fn restore(self, from: &mut dyn BufRead) -> io::Result<Self> {
-        let applied = u64::from_be_bytes(read_array(from)?);
-        self.rows.clear();
-        while !from.fill_buf()?.is_empty() {
-            let name = read_field(from)?;
-            let value = read_field(from)?;
-            self.rows.commit(0, Some((&name, Some(&value))));
-        }
-        self.rows.commit(applied, None);
-        Ok(Self { applied, ..self })
+        self.restore_own(from, &|_| true)
     }
 
-    fn digest(&self) -> Option<u64> {
-        let mut hasher = Xxh3::new();
-        self.save(&mut hasher).ok()?;
-        Some(hasher.digest())
+    fn digest_hasher(&self) -> Option<Box<dyn Hasher + Send>> {
+        Some(Box::new(Xxh3::new()))
     }
 }
 
@@ -180,9 +162,17 @@ impl Sharded for Store {
         }
     }
 
+    fn restore_own(mut self, from: &mut dyn BufRead, is_own: &dyn Fn(&[u8]) -> bool) -> io::Result<Self> {
+        let applied = u64::from_be_bytes(read_array(from)?);
+        let rows = iter::from_fn(|| read_row(from).transpose());
+        let is_foreign = |(name, _): &(Vec<u8>, _)| !is_own(hash_and_key(name).1);
+        self.rows.replace(applied, rows.filter(|row| !row.as_ref().is_ok_and(is_foreign)))?;
+        Ok(self)
+    }
+
     fn retain(&mut self, is_own: &dyn Fn(&[u8]) -> bool) -> io::Result<()> {
-        for (name, _) in self.rows.scan(&[]).filter(|(name, _)| !is_own(hash_and_key(name).1)) {
-            self.rows.commit(self.applied, Some((&name, None)));
+        for (name, _) in self.rows.frozen_scan().filter(|(name, _)| !is_own(hash_and_key(name).1)) {
+            self.rows.delete(self.rows.applied(), &name);
         }
         Ok(())
     }
@@ -191,6 +181,13 @@ impl Sharded for Store {
 fn write_field(to: &mut dyn io::Write, field: &[u8]) -> io::Result<()> {
     to.write_all(&(field.len() as u32).to_be_bytes())?;
     to.write_all(field)
+}
+
+fn read_row(from: &mut dyn BufRead) -> io::Result<Option<(Vec<u8>, Vec<u8>)>> {
+    if from.fill_buf()?.is_empty() {
+        return Ok(None);
+    }
+    Ok(Some((read_field(from)?, read_field(from)?)))
 }
 
 fn read_field(from: &mut dyn BufRead) -> io::Result<Vec<u8>> {

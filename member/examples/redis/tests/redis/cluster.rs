@@ -1,5 +1,6 @@
 //! Processes of the example, and their clients.
 
+use std::fs;
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
 use std::path::{Path, PathBuf};
@@ -33,6 +34,12 @@ fn output_of(command: &mut Command) -> String {
     String::from_utf8(output.stdout).expect("text")
 }
 
+/// The files in a directory and below it.
+pub(crate) fn files_in(dir: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
+    entries.flat_map(|path| if path.is_dir() { files_in(&path) } else { vec![path] }).collect()
+}
+
 fn encode(request: &str) -> String {
     let words = Vec::from_iter(request.split(' ').map(|word| format!("${}\r\n{word}\r\n", word.len())));
     format!("*{}\r\n{}", words.len(), words.concat())
@@ -64,11 +71,16 @@ impl Cluster {
         self.root.path().join(name)
     }
 
+    /// The size of the files of a member's database.
+    pub(crate) fn database_bytes(&self, at: usize) -> u64 {
+        files_in(&self.path(&format!("{at}/database"))).iter().flat_map(fs::metadata).map(|it| it.len()).sum()
+    }
+
     pub(crate) fn command(&self, at: usize) -> Command {
         self.command_of(Path::new(PROGRAM), at)
     }
 
-    fn command_of(&self, program: &Path, at: usize) -> Command {
+    pub(crate) fn command_of(&self, program: &Path, at: usize) -> Command {
         let members = Vec::from_iter((0..self.initial_members).map(|at| self.url(at)));
         let mut command = Command::new(program);
         command
@@ -106,8 +118,12 @@ impl Cluster {
 
     /// Sends all requests before it reads any reply. Each ends with a semicolon, and one space separates its words.
     pub(crate) fn exchange(&self, at: usize, requests: &str) -> String {
+        self.exchange_raw(at, &String::from_iter(requests.split_terminator(';').map(encode)))
+    }
+
+    /// Sends these bytes, and returns all replies.
+    pub(crate) fn exchange_raw(&self, at: usize, requests: &str) -> String {
         let mut socket = self.connect(at).expect("it listens");
-        let requests = String::from_iter(requests.split_terminator(';').map(encode));
         socket.write_all(requests.as_bytes()).expect("it reads all requests");
         socket.shutdown(Shutdown::Write).expect("it is connected");
         let mut replies = String::new();

@@ -11,6 +11,8 @@ use crate::cluster::{Cluster, has_redis_tools};
 const DIALOGUE: &[(&str, &str)] = &[
     ("ping", "+PONG"),
     ("PING hello", "$5\r\nhello"),
+    ("ECHO hello", "$5\r\nhello"),
+    ("HELLO 4", "-NOPROTO unsupported protocol version"),
     ("GET a", "$-1"),
     ("SET a 1", "+OK"),
     ("SET a 2 NX", "$-1"),
@@ -50,6 +52,23 @@ fn a_pipeline_gets_the_replies_of_redis_in_order() {
     let replies =
         String::from_iter((101..201).map(|number| format!("+OK\r\n:{number}\r\n$3\r\n{number}\r\n")));
     assert_eq!(cluster.exchange(0, &requests), replies);
+}
+
+#[test]
+fn inline_commands_have_the_quotes_of_redis_and_quit_ends_the_connection() {
+    let cluster = Cluster::new(1, 1);
+    let _members = cluster.start([0]);
+    let requests = "\r\n  set 'it\\'s a' \"\\x41\\t\\\"\\xz\"\n*0\r\nGET \"it's a\"\r\nQUIT\nPING\n";
+    assert_eq!(cluster.exchange_raw(0, requests), "+OK\r\n$5\r\nA\t\"xz\r\n+OK\r\n");
+}
+
+#[test]
+fn hello_chooses_the_protocol_of_later_replies() {
+    let cluster = Cluster::new(1, 1);
+    let _members = cluster.start([0]);
+    let replies = cluster.exchange(0, "GET a;HELLO 3;GET a;HELLO;GET a;HELLO 2;GET a;INFO;");
+    let kinds = replies.lines().filter(|line| ["$-1", "_", "%7", "*14", "loading:0"].contains(line));
+    assert_eq!(Vec::from_iter(kinds), ["$-1", "%7", "_", "%7", "_", "*14", "$-1", "loading:0"]);
 }
 
 #[test]
@@ -105,7 +124,10 @@ fn oversized_and_malformed_input_gets_an_error_without_waiting_for_its_end() {
         (&format!("*9\r\n{}", format!("$1048576\r\n{largest}\r\n").repeat(3)), "a request has at most"),
         ("*2\r\n$3\r\nGET\r\n$-5\r\n", "expected an array of bulk strings"),
         (&"*1\r\n".repeat(1_000), "expected an array of bulk strings"),
-        ("GET a\n", "expected an array of bulk strings; inline commands"),
+        ("GET \"a\n", "unbalanced quotes"),
+        ("GET 'a'b\n", "unbalanced quotes"),
+        (&largest, "an inline request has at most"),
+        ("POST / HTTP/1.1\r\n\r\nSET a 1\r\n", "this port does not speak HTTP"),
     ] {
         let mut socket = cluster.connect(0).expect("it listens");
         socket.write_all(input.as_bytes()).expect("it reads");

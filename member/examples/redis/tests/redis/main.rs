@@ -4,3 +4,4 @@ mod cluster;
 mod commands;
 mod operations;
 mod released_0_5;
+mod resources;

@@ -1,7 +1,6 @@
 //! Members that start, stop, die, join and leave.
 
 use std::io::{BufRead, BufReader, Write};
-use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::sync::mpsc::{TryRecvError, channel};
 use std::{fs, thread};
@@ -9,7 +8,7 @@ use std::{fs, thread};
 use raftring_testkit::{PATIENCE, Process, eventually, own_host, wait_for};
 use rustix::process::Signal;
 
-use crate::cluster::{Cluster, ctl_program, has_redis_tools};
+use crate::cluster::{Cluster, ctl_program, files_in, has_redis_tools};
 
 /// The calls of one run of `redis-benchmark`, which fails at its first error.
 const ROUND_CALLS: u64 = 500;
@@ -88,39 +87,28 @@ fn data_survives_a_kill_and_a_restore_into_more_shards() {
     assert_eq!(cluster.exchange(0, "DBSIZE;"), count);
 }
 
-/// The files of fjall's tables at a member.
-fn tables(cluster: &Cluster, at: usize) -> Vec<PathBuf> {
-    let dir = cluster.path(&format!("{at}/database/keyspaces/1/tables"));
-    fs::read_dir(dir).expect("a directory").flatten().map(|entry| entry.path()).collect()
-}
-
-fn table_bytes(cluster: &Cluster, at: usize) -> u64 {
-    tables(cluster, at).iter().flat_map(fs::metadata).map(|file| file.len()).sum()
-}
-
-/// Writes more than one memtable holds.
+/// Writes 20 MiB, and has them flushed.
 fn fill(cluster: &Cluster) {
     let value = "x".repeat(1 << 20);
     for key in 0..20 {
         assert_eq!(cluster.exchange(0, &format!("SET {key} {value};")), "+OK\r\n");
     }
-    eventually(|| table_bytes(cluster, 0) > 15 << 20);
+    cluster.ctl("snapshot");
+    assert!(cluster.database_bytes(0) > 20 << 20);
 }
 
 #[test]
 #[ignore = "long"]
 fn former_replicas_give_their_space_back_without_further_writes() {
-    let cluster = Cluster::new(1, 2);
-    let [mut member] = cluster.start([0]);
+    let cluster = Cluster::new(3, 4);
+    let _members = cluster.start([0, 1, 2]);
     fill(&cluster);
-    member.kill();
-    // A new cluster has other replicas, so all rows of this database are garbage.
-    fs::rename(cluster.path("0"), cluster.path("old")).expect("it is renamed");
-    fs::create_dir(cluster.path("0")).expect("a directory");
-    fs::rename(cluster.path("old/database"), cluster.path("0/database")).expect("it is renamed");
-    let _members = cluster.start([0]);
-    assert_eq!(cluster.exchange(0, "DBSIZE;"), ":0\r\n");
-    eventually(|| table_bytes(&cluster, 0) < 1 << 20);
+    let total = || (0..4).map(|at| cluster.database_bytes(at)).sum::<u64>();
+    let _added = cluster.start([3]);
+    cluster.ctl("wait --balanced");
+    assert!(cluster.database_bytes(3) > 1 << 20);
+    // Each of the 20 values has three replicas.
+    eventually(|| total() < 61 << 20);
 }
 
 #[test]
@@ -131,7 +119,8 @@ fn a_damaged_table_stops_the_member() {
     fill(&cluster);
     member.signal(Signal::TERM);
     member.wait();
-    for table in tables(&cluster, 0) {
+    let files = files_in(&cluster.path("0/database"));
+    for table in files.into_iter().filter(|file| file.parent().is_some_and(|dir| dir.ends_with("tables"))) {
         let mut bytes = fs::read(&table).expect("a file");
         let middle = bytes.len() / 2;
         bytes[middle] ^= 1;
@@ -149,11 +138,27 @@ fn a_damaged_table_stops_the_member() {
 #[test]
 fn a_wrong_setting_is_named_and_asks_for_no_restart() {
     let cluster = Cluster::new(1, 1);
-    for (variable, value) in [("KV_DIR", ""), ("KV_SHARDS", "many"), ("KV_CLIENT_LISTEN", "6379")] {
+    for (variable, value) in [
+        ("KV_DIR", ""),
+        ("KV_SHARDS", "many"),
+        ("KV_CLIENT_LISTEN", "6379"),
+        ("KV_URL", "ftp://a"),
+        ("KV_SHARDS", "0"),
+        ("KV_TIMEOUT_MS", "0"),
+    ] {
         let output = cluster.command(0).env(variable, value).output().expect("it starts");
         assert_eq!(output.status.code(), Some(78), "{output:?}");
         assert!(String::from_utf8_lossy(&output.stderr).contains(variable), "{output:?}");
     }
+}
+
+#[test]
+fn help_lists_the_variables_and_starts_no_member() {
+    let cluster = Cluster::new(1, 1);
+    let output = cluster.command(0).arg("--help").output().expect("it starts");
+    assert!(output.status.success() && String::from_utf8_lossy(&output.stdout).contains("KV_SHARDS"));
+    assert_eq!(cluster.command(0).arg("--port").output().expect("it starts").status.code(), Some(78));
+    assert!(!cluster.path("0").exists());
 }
 
 #[test]

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{env, fs, thread};
 
+use lsm_tree::{AbstractTree as _, Guard as _, SeqNo};
 use raftring_member::ReplicaKey;
 use raftring_testkit::{Need, Process, skip, wait_for, wait_until};
 use rustix::process::Signal;
@@ -122,8 +123,26 @@ fn key_of(replica: &Path) -> ReplicaKey {
     ReplicaKey::of(&replica.join("state")).expect("a directory").expect("a key")
 }
 
-/// Reads the database of a stopped member.
+/// Reads the database of a stopped member, in the format of either release.
 fn read_database(cluster: &Cluster, at: usize) -> BTreeMap<ReplicaKey, Rows> {
+    let Ok(trees) = fs::read_dir(cluster.path(&format!("{at}/database/trees"))) else {
+        return read_fjall(cluster, at);
+    };
+    let read_tree = |dir: fs::DirEntry| {
+        let key = u64::from_str_radix(&dir.file_name().to_string_lossy(), 16).expect("a key");
+        let tree = lsm_tree::Config::new(dir.path(), Default::default(), Default::default()).open();
+        // The index of the last write has the key 0, and each row has 1 before its name.
+        let rows = tree.expect("a tree").range(..[2], SeqNo::MAX, None);
+        let rows = rows.map(|row| row.into_inner().expect("a row"));
+        (
+            ReplicaKey(key.to_be_bytes()),
+            rows.map(|(key, value)| (key[1..].to_vec(), value.to_vec())).collect(),
+        )
+    };
+    trees.flatten().map(read_tree).collect()
+}
+
+fn read_fjall(cluster: &Cluster, at: usize) -> BTreeMap<ReplicaKey, Rows> {
     let database =
         fjall::Database::builder(cluster.path(&format!("{at}/database"))).open().expect("a database");
     let keyspace = database.keyspace("rows", fjall::KeyspaceCreateOptions::default).expect("a keyspace");
@@ -201,6 +220,7 @@ fn members_are_upgraded_and_one_is_rolled_back_without_losing_a_row() {
     let Some((old, new)) = builds() else { return };
     let mut mixed = Mixed::start(&old, [0, 1, 2], 4);
     mixed.check(0, &old);
+    mixed.ctl(&old, "hold-version");
     let mut kept = Vec::new();
     let replaced = mixed.rebuild(0, &old);
     mixed.stop(0);
@@ -214,14 +234,27 @@ fn members_are_upgraded_and_one_is_rolled_back_without_losing_a_row() {
         mixed.check(at, &new);
     }
 
-    // Each release rebuilds a replica, and then the other one starts with that data directory.
-    for (shard, build, other) in [(1, &new, &old), (2, &old, &new)] {
-        let replaced = mixed.rebuild(shard, build);
-        mixed.stop(0);
-        kept.push(Kept::read(&mixed.cluster, 0, replaced));
-        mixed.launch(0, other);
-        mixed.check(0, other);
-    }
+    let replaced = mixed.rebuild(1, &new);
+    mixed.stop(0);
+    kept.push(Kept::read(&mixed.cluster, 0, replaced));
+    mixed.launch(0, &new);
+
+    // Release 0.5.0 refuses a converted database, and leaves it as it is. So a member goes back with an empty directory.
+    mixed.stop(1);
+    let converted = read_database(&mixed.cluster, 1);
+    let refused = mixed.cluster.command_of(&old.server, 1).output().expect("it starts");
+    assert!(
+        String::from_utf8_lossy(&refused.stderr).contains("rejoin with an empty directory"),
+        "{refused:?}"
+    );
+    assert_eq!(read_database(&mixed.cluster, 1), converted);
+    fs::remove_dir_all(mixed.cluster.path("1")).expect("it is deleted");
+    mixed.launch(1, &old);
+    mixed.check(1, &old);
+    mixed.stop(1);
+    mixed.launch(1, &new);
+    mixed.ctl(&new, "release-version");
+    mixed.check(1, &new);
 
     // A replica moves to a new member. The deletion of its rows shows that a sweep has run.
     let keys =
@@ -277,10 +310,25 @@ fn replicas_that_are_set_aside_keep_their_rows() {
     for kept in kept {
         mixed.stop(kept.at);
         kept.check(&mixed.cluster);
-        mixed.launch(kept.at, &old);
-        mixed.check(kept.at, &old);
-        mixed.stop(kept.at);
-        kept.check(&mixed.cluster);
         mixed.launch(kept.at, &new);
     }
+}
+
+#[test]
+#[ignore = "long"]
+fn keys_that_have_expired_in_0_5_are_deleted_after_the_last_member_is_upgraded() {
+    let Some((old, new)) = builds() else { return };
+    let mut mixed = Mixed::start(&old, [0, 1, 2], 2);
+    mixed.cluster.exchange(0, &String::from_iter((0..10).map(|key| format!("SET old{key} x EX 1;"))));
+    mixed.check(0, &old);
+    for at in 0..3 {
+        mixed.kill(at);
+        mixed.launch(at, &new);
+        mixed.check(at, &new);
+    }
+    wait_until("the backup has no expired key", || {
+        mixed.ctl(&new, "backup file");
+        !fs::read(mixed.cluster.path("file")).expect("a file").windows(3).any(|bytes| bytes == b"old")
+    });
+    mixed.check(0, &new);
 }
