@@ -49,7 +49,7 @@ impl Impaired {
             self.better_since.clear();
             return None;
         }
-        self.track_better_voters(state, own);
+        self.track_better_voters(state, own, is_excused);
         self.backoff.reset_after(state.tick * CALM_TICKS, now);
 
         // A normal transfer first sends all entries to its target. That takes too long if they wait, or if it has failed before.
@@ -60,7 +60,7 @@ impl Impaired {
             let has_fault = has_more_faults(own, state.peers.health(id));
             let keeps_snapshot = sends_snapshot && !has_fault && !is_stuck;
             let wait_ticks = if keeps_snapshot { wait_ticks.max(SNAPSHOT_WAIT_TICKS) } else { wait_ticks };
-            now >= since + state.tick * wait_ticks && (has_fault || !is_excused) && could_take_over(state, id)
+            now >= since + state.tick * wait_ticks && could_take_over(state, id)
         };
         let due = self.better_since.iter().filter(|(id, since)| is_due(**id, **since)).map(|(id, _)| *id);
         if must_force {
@@ -71,7 +71,8 @@ impl Impaired {
         }
     }
 
-    fn track_better_voters(&mut self, state: &RaftState, own: NodeHealth) {
+    fn track_better_voters(&mut self, state: &RaftState, own: NodeHealth, is_excused: bool) {
+        let is_worse = if is_excused { has_more_faults } else { is_worse };
         let is_better = |id: &u64| is_worse(own, state.peers.health(*id));
         let since = |id| (id, self.better_since.get(&id).copied().unwrap_or(state.now.elapsed));
         self.better_since = state.membership.voters().filter(is_better).map(since).collect();

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use raft::INVALID_ID;
 
-use crate::group::delay::is_far_longer;
+use crate::group::delay::{WINDOW_SLOTS, is_far_longer};
 use crate::group::raft_state::RaftState;
 use crate::limits::ELECTION_TICKS;
 use crate::rules::Rule;
@@ -15,6 +15,10 @@ use crate::wire::health::NodeHealth;
 
 /// A delay that begins later than this many ticks after the election has not come with it.
 const ONSET_TICKS: u32 = 10 * ELECTION_TICKS as u32;
+
+/// The load has ended after this many ticks without its delay. The delay of a queue swings, and the other voters report their
+/// waits for the last leader until those have left their windows.
+const UNLOADED_TICKS: u32 = 3 * WINDOW_SLOTS as u32 / 2;
 
 #[derive(Default)]
 pub(super) struct InheritedDelay {
@@ -31,7 +35,7 @@ struct Election {
     /// The longest delay that the predecessor has reported since.
     former_delay: Duration,
     is_inherited: bool,
-    /// The last time at which this member had a quarter of that delay.
+    /// The last time at which this member had a quarter of that delay, and was far later than some voter.
     loaded_at: Duration,
 }
 
@@ -63,11 +67,11 @@ impl InheritedDelay {
         }
         let Election { own_delay, former_delay, .. } = *election;
         election.is_inherited |= is_new && is_far_longer(former_delay, own_delay) && own >= former_delay / 2;
-        if own >= former_delay / 4 {
+        let mut others = state.membership.voters().filter(|id| *id != state.id());
+        if own >= former_delay / 4 && others.any(|id| is_far_longer(own, excess(state.peers.health(id)))) {
             election.loaded_at = now;
         }
-        // The delay of a queue swings, so the load has ended only if the delay stays low.
-        election.is_inherited &= now < election.loaded_at + state.tick * ONSET_TICKS;
+        election.is_inherited &= now < election.loaded_at + state.tick * UNLOADED_TICKS;
         self.is_excused = election.is_inherited
             && !is_far_longer(own, former_delay)
             && Rule::InheritedDelayIsExcused.holds();

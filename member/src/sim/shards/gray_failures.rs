@@ -30,14 +30,17 @@ fn terms(world: &World<'_>) -> Vec<Option<u64>> {
     (0..SHARDS).map(term).chain([world.processes().map(|(_, it)| it.view().term).max()]).collect()
 }
 
-/// The impaired members lead nothing after `within`. From then on no leader changes, and no call fails.
+/// The impaired members lead nothing after `within`. From then on no leader changes, and no call fails at a healthy member.
 fn yields_for_good(world: &mut World<'_>, impairment: Impairment, within: u64) -> Result<(), Broken> {
     let took = world.endure(impairment)?;
     check(took < within, || format!("it takes {took} us"))?;
     world.run_for(6 * SECOND)?;
-    let before = (terms(world), world.counts.failed_calls);
+    let failed = |world: &World<'_>| {
+        world.cluster.failures.iter().filter(|failure| Some(failure.at) != impairment.excused()).count()
+    };
+    let before = (terms(world), failed(world));
     world.run_for(40 * SECOND)?;
-    let after = (terms(world), world.counts.failed_calls);
+    let after = (terms(world), failed(world));
     check(after == before, || format!("it does not rest: {before:?} becomes {after:?}: {}", world.describe()))
 }
 
@@ -220,7 +223,7 @@ fn the_move_of_a_growing_shard_is_given_up_if_its_snapshots_keep_failing() {
 #[test]
 #[ignore = "long"]
 fn a_member_with_long_pauses_is_named_between_them() {
-    assert_needs(&[Rule::ImpairedMemberStaysFollower], Shape::SPREAD, |world| {
+    assert_passes(Shape::SPREAD, |world| {
         for _ in 0..3 {
             world.machines[1].paused_until = world.now + 3 * SECOND;
             world.advance_to(world.now + 18 * SECOND)?;

@@ -44,7 +44,7 @@ pub(super) enum Impairment {
 
 impl Impairment {
     /// The machine that may fail the calls of its own clients.
-    const fn excused(self) -> Option<usize> {
+    pub(super) const fn excused(self) -> Option<usize> {
         match self {
             Self::BlackHole(at)
             | Self::SlowDisk(at)

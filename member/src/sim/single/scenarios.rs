@@ -239,13 +239,17 @@ fn a_refusal_names_its_cause() {
     });
     with_cluster(1 << 10, |world, leader, follower| {
         // Only the follower has room, and it is not known to keep up.
+        world.machines[follower].config.log_bytes = 1 << 20;
+        world.end(follower, End::Kill);
+        world.pass(FAULTS_END);
         for at in 0..MACHINES {
             world.machines[at].applier_until = FOR_EVER;
         }
-        world.machines[follower].config.log_bytes = 1 << 20;
-        world.end(follower, End::Kill);
-        assert_eq!(world.refusals(leader), [Refusal::Behind]);
-        assert_eq!(world.refusals(follower), [Refusal::LeaderBehind]);
+        let refusals = [leader, follower].map(|at| world.refusals(at));
+        assert_eq!(
+            (world.leader(), refusals),
+            (Some(leader), [vec![Refusal::Behind], vec![Refusal::LeaderBehind]])
+        );
     });
 }
 
