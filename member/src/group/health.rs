@@ -82,15 +82,12 @@ impl NodeHealthTracker {
         }
         let age = self.unapplied.tick(state, readiness == Readiness::CaughtUp, &mut meter);
         let others = state.membership.voters().filter(|id| *id != state.id());
-        let delay = meter.delay_with(others.map(|id| state.membership.home_of(id)));
+        let delay = meter.delay_with(others.map(|id| state.membership.home_of(id)), age);
         let counts_links = self.counted.is_none() && Rule::EchoFindsBrokenLink.holds();
         let cut_off =
             if counts_links { meter.cut_off_members(state.tick * ELECTION_TICKS as u32).count() } else { 0 };
-        self.measured = Measured {
-            delay: Delay { excess: delay.excess.max(age), ..delay }.rounded(),
-            is_suspect: meter.is_suspect(),
-            cut_off: cut_off as u8,
-        };
+        self.measured =
+            Measured { delay: delay.rounded(), is_suspect: meter.is_suspect(), cut_off: cut_off as u8 };
     }
 
     pub(super) const fn is_suspect(&self) -> bool {

@@ -2,6 +2,8 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
+use crate::messages::Reply;
+
 /// A large value that would pass this is dropped, and its command is refused. From half of it on, a client must read its replies
 /// before its next command runs, so a client that does not read leaves the rest to the others.
 const BYTES_MAX: usize = 128 << 20;
@@ -40,5 +42,30 @@ impl Charge {
 impl Drop for Charge {
     fn drop(&mut self) {
         USED_BYTES.fetch_sub(*self.0.get_mut(), Relaxed);
+    }
+}
+
+/// How many calls of one client run at once. The size of a value is known only from its answer, so the window begins small, and
+/// grows while the values are small.
+pub(crate) struct Window(usize);
+
+impl Window {
+    pub(crate) const CALLS_MAX: usize = 64;
+
+    /// The values of one window have about this size at most.
+    const BYTES: usize = 2 << 20;
+
+    pub(crate) const fn new() -> Self {
+        Self(2)
+    }
+
+    pub(crate) const fn calls(&self) -> usize {
+        self.0
+    }
+
+    /// Adapts the window to the replies of its last calls.
+    pub(crate) fn follow(&mut self, replies: &[Reply]) {
+        let largest = replies.iter().map(Reply::value_bytes).max().unwrap_or(0);
+        self.0 = (Self::BYTES / largest.max(1)).clamp(1, Self::CALLS_MAX.min(2 * self.0));
     }
 }

@@ -5,13 +5,13 @@ use futures_util::future::try_join_all;
 use raftring_member::{Error, Refusal, Shard, Shards};
 use serde::de::DeserializeOwned;
 
-use crate::budget::Charge;
+use crate::budget::{Charge, Window};
 use crate::command::Command;
 use crate::messages::{Page, Query, Reply, Write, decode, encode};
 use crate::replies::Protocol;
 use crate::store::Store;
 
-/// How many keys of MGET or DEL are called at once.
+/// How many keys of DEL are called at once.
 const PARALLEL_KEYS: usize = 64;
 
 /// The most bytes of values in the reply to MGET.
@@ -94,8 +94,12 @@ async fn get(shards: &Shards<Store>, key: Bytes, charge: &Charge) -> Result<Repl
 async fn get_many(shards: &Shards<Store>, keys: &[Bytes], charge: &Charge) -> Result<Reply, Error> {
     let mut values = Vec::new();
     let mut bytes = 0;
-    for keys in keys.chunks(PARALLEL_KEYS) {
-        for value in try_join_all(keys.iter().map(|key| get(shards, key.clone(), charge))).await? {
+    let mut window = Window::new();
+    while values.len() < keys.len() {
+        let next_keys = keys[values.len()..].iter().take(window.calls());
+        let replies = try_join_all(next_keys.map(|key| get(shards, key.clone(), charge))).await?;
+        window.follow(&replies);
+        for value in replies {
             bytes += value.value_bytes();
             match value {
                 Reply::Error(_) => return Ok(value),

@@ -15,7 +15,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use crate::budget::Charge;
+use crate::budget::{Charge, Window};
 use crate::cluster::execute;
 use crate::command::Command;
 use crate::replies::{self, Replies};
@@ -24,13 +24,6 @@ use crate::store::Store;
 
 /// The member needs the rest of the usual 1,024 file descriptors.
 const CONNECTIONS_MAX: usize = 700;
-
-/// The most commands of one connection that run at once. A new connection begins with the minimum, and doubles it.
-const PARALLEL_COMMANDS_MIN: usize = 2;
-const PARALLEL_COMMANDS_MAX: usize = 64;
-
-/// After large replies, only so many commands run at once that their replies have about this size.
-const PARALLEL_REPLY_BYTES: usize = 2 << 20;
 
 /// The kernel probes a silent client after this time, and closes the connection if the client's machine is gone.
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(60);
@@ -94,12 +87,13 @@ async fn discard_input(socket: &TcpStream) -> io::Result<()> {
 
 async fn run(commands: impl Stream<Item = (Command, usize)>, shards: &Shards<Store>, mut replies: Replies) {
     let mut commands = pin!(commands.fuse());
-    let mut parallel = PARALLEL_COMMANDS_MIN;
+    let mut window = Window::new();
     while let Some(mut pipeline) = next_pipeline(commands.as_mut()).await {
         while !pipeline.is_empty() {
             replies.wait_for_room().await;
             let must_wait = |at: &usize| {
-                *at == parallel || pipeline[..*at].iter().any(|earlier| pipeline[*at].must_follow(earlier))
+                *at == window.calls()
+                    || pipeline[..*at].iter().any(|earlier| pipeline[*at].must_follow(earlier))
             };
             let independent = (1..pipeline.len()).find(must_wait).unwrap_or(pipeline.len());
             if let Command::Hello(protocol) = &mut pipeline[0] {
@@ -109,9 +103,7 @@ async fn run(commands: impl Stream<Item = (Command, usize)>, shards: &Shards<Sto
             let running = pipeline.drain(..independent).map(|command| execute(shards, command, &charge));
             let results = join_all(running).await;
             drop(charge);
-            let largest = results.iter().map(|reply| reply.value_bytes()).max().unwrap_or(0);
-            parallel =
-                (PARALLEL_REPLY_BYTES / largest.max(1)).clamp(1, PARALLEL_COMMANDS_MAX.min(2 * parallel));
+            window.follow(&results);
             results.into_iter().for_each(|reply| replies.push(reply));
             replies.flush();
         }
@@ -122,7 +114,7 @@ async fn run(commands: impl Stream<Item = (Command, usize)>, shards: &Shards<Sto
 async fn next_pipeline(mut commands: Pin<&mut impl Stream<Item = (Command, usize)>>) -> Option<Vec<Command>> {
     let (first, mut bytes) = commands.next().await?;
     let mut pipeline = vec![first];
-    while pipeline.len() < PARALLEL_COMMANDS_MAX
+    while pipeline.len() < Window::CALLS_MAX
         && bytes < REQUEST_BYTES_MAX
         && let Some(Some((command, size))) = commands.next().now_or_never()
     {

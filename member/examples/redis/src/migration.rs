@@ -31,7 +31,7 @@ pub(crate) fn prepare(
     match fs::read(dir.join(VERSION_FILE)) {
         Ok(version) if version == VERSION => {}
         Ok(version) if version.starts_with(FJALL_VERSION) => {
-            eprintln!("raftring-redis: converting the database of 0.5.0, which needs its size in free space");
+            eprintln!("raftring-redis: converting the database of 0.5.0, which needs room for a copy");
             if trees.exists() {
                 fs::remove_dir_all(trees)?;
             }

@@ -5,6 +5,9 @@ use std::time::Duration;
 use super::{MARGIN, is_far_longer};
 use crate::wire::echo::Waits;
 
+/// A wait that exceeds the others' by this is a cause, even if it has made a later wait far longer, as a pause does with a queue.
+const CAUSE_MICROS: u32 = 200_000;
+
 /// What a slow member waits for.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Part {
@@ -47,7 +50,7 @@ pub(super) fn slow_members(
     delays.iter().filter(is_slow).map(|(id, _)| (*id, late_part(*id, measured))).collect()
 }
 
-/// The first kind of wait that explains at least half of what this member waits longer than the others.
+/// The first kind of wait that explains at least half of what this member waits longer than the others, or that is long by itself.
 fn late_part(member: u64, measured: &[(u64, Waits)]) -> Option<Part> {
     let (_, own) = measured.iter().find(|(id, _)| *id == member)?;
     let mut excesses = in_order_of_cause(*own);
@@ -57,7 +60,7 @@ fn late_part(member: u64, measured: &[(u64, Waits)]) -> Option<Part> {
             micros.saturating_sub(median(others.map(|(_, it)| in_order_of_cause(*it)[at].1)).unwrap_or(0));
     }
     let longest = excesses.iter().map(|(_, micros)| *micros).max()?;
-    excesses.into_iter().find(|(_, micros)| *micros >= longest / 2).map(|(part, _)| part)
+    excesses.into_iter().find(|(_, micros)| *micros >= CAUSE_MICROS.min(longest / 2)).map(|(part, _)| part)
 }
 
 #[cfg(test)]
@@ -77,6 +80,7 @@ mod tests {
             (Waits { echoes: 90_000, syncs: 50_000, ..USUAL }, Part::Network),
             (Waits { syncs: long, turns: long * 3 / 2, applies: long, ..USUAL }, Part::Disk),
             (Waits { pauses: long, syncs: long, turns: long, applies: long, echoes: long }, Part::Cpu),
+            (Waits { pauses: long, applies: 10 * long, ..USUAL }, Part::Cpu),
             (Waits { applies: long, ..USUAL }, Part::StateMachine),
         ] {
             assert_eq!(blame(waits), [(1, Some(part))]);

@@ -197,6 +197,12 @@ impl Links {
         measured.is_some_and(|it| it.response.is_none())
     }
 
+    /// True while a member of release 0.5.0 answers.
+    pub(super) fn has_earlier_release(&self, now: Duration) -> bool {
+        let answers = |member| self.silence_of(member, now) < ECHO_TIMEOUT;
+        self.by_member.keys().any(|member| self.is_of_earlier_release(*member) && answers(*member))
+    }
+
     /// The members whose links are not prompt.
     pub(super) fn doubted(&self, now: Duration) -> impl Iterator<Item = u64> {
         self.by_member.iter().filter(move |(_, link)| !link.is_prompt(self.slots, now)).map(|(id, _)| *id)

@@ -15,6 +15,7 @@
 //! - [`blame`] names the slow members, and what they wait for.
 
 pub(crate) mod blame;
+mod coarse;
 mod links;
 mod recent_waits;
 mod suspicion;
@@ -174,6 +175,14 @@ impl DelayMeter {
 
     /// The waits of this member as the leader of its own group.
     fn waits(&self, percentile: fn(Percentiles) -> Duration) -> Waits {
+        if self.links.has_earlier_release(self.now) {
+            coarse::noticed(self.measured_waits(|it| it.usual), self.slots.length)
+        } else {
+            self.measured_waits(percentile)
+        }
+    }
+
+    fn measured_waits(&self, percentile: fn(Percentiles) -> Duration) -> Waits {
         let micros = |percentiles| percentile(percentiles).as_micros() as u32;
         Waits {
             pauses: micros(self.pauses.percentiles()),
@@ -189,14 +198,17 @@ impl DelayMeter {
         self.waits(|it| it.usual)
     }
 
-    /// The delay of this member as the leader of a group whose other voters are at these members.
-    pub(super) fn delay_with(&self, others: impl Iterator<Item = u64>) -> Delay {
+    /// The delay of this member as the leader of a group whose other voters are at these members. `age` is that of the group's oldest
+    /// unapplied entry.
+    pub(super) fn delay_with(&self, others: impl Iterator<Item = u64>, age: Duration) -> Delay {
         let network = self.links.delay_of_majority(others, self.now);
         let local = [&self.pauses, &self.syncs, &self.turns, &self.applies].map(|it| it.percentiles().high);
-        Delay {
-            excess: local.into_iter().fold(network.excess, Duration::max).max(self.suspicion.delay()),
-            ..network
-        }
+        let excess = if self.links.has_earlier_release(self.now) {
+            self.usual_waits().longest()
+        } else {
+            local.into_iter().fold(network.excess.max(age), Duration::max)
+        };
+        Delay { excess: excess.max(self.suspicion.delay()), ..network }
     }
 
     /// True while this member is late, and for a while afterwards.

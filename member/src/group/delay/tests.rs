@@ -51,7 +51,8 @@ impl Meters {
 
     /// The excess and the distance of a member, in milliseconds.
     fn delay(&self, member: u64) -> (u128, u128) {
-        let delay = self.of(member).delay_with(MEMBERS.into_iter().filter(|other| *other != member));
+        let delay =
+            self.of(member).delay_with(MEMBERS.into_iter().filter(|other| *other != member), Duration::ZERO);
         (delay.excess.as_millis(), delay.distance.unwrap_or_default().as_millis())
     }
 
@@ -126,4 +127,23 @@ fn idle_members_send_few_echoes_until_one_of_them_has_writes() {
     meters.echoes = 0;
     meters.run(1, |_, _| Some(2));
     assert!(meters.echoes > 6 * 8, "{}", meters.echoes);
+}
+
+#[test]
+fn beside_an_earlier_release_only_the_waits_count_that_it_would_notice() {
+    let delay_ms = |response: Bytes, sync_ms| {
+        let meter = start(1, 1);
+        let mut meter = lock(&meter);
+        for now in (1..100).map(|tick| TICK * tick) {
+            meter.note_load();
+            meter.note_sync(Duration::from_millis(sync_ms));
+            meter.note_unapplied(Duration::from_millis(600));
+            for member in meter.tick(now, now).members {
+                meter.note_echo(member, Ok(response.clone()), now);
+            }
+        }
+        meter.delay_with([2, 3].into_iter(), Duration::ZERO).excess.as_millis()
+    };
+    assert_eq!(delay_ms(lock(&start(2, 1)).respond(EchoRequest { is_urgent: false }), 60), 600);
+    assert_eq!([60, 150].map(|sync_ms| delay_ms(Bytes::new(), sync_ms)), [0, 150]);
 }

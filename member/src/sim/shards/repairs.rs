@@ -150,8 +150,7 @@ fn the_right_state_serves_after_any_two_faults_and_their_cures() {
 }
 
 /// Each rule with a seed that notices it.
-const RULES: [(Rule, u64); 3] =
-    [(Rule::CopyHasNoSay, 17), (Rule::CopyIsSuspected, 17), (Rule::RebalanceAwaitsComparison, 4503)];
+const RULES: [(Rule, u64); 2] = [(Rule::CopyHasNoSay, 19), (Rule::CopyIsSuspected, 30)];
 
 #[test]
 #[ignore = "long"]

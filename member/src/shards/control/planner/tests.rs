@@ -8,10 +8,11 @@ use super::hosts::tie_breaker;
 use super::spread::INCOMING_MAX;
 use super::*;
 use crate::Config;
+use crate::rules::{Rule, SWITCHED_OFF};
 use crate::shards::health::member_reports::LastReports;
 use crate::shards::table::Placed;
 use crate::wire::ids::ReplicaId;
-use crate::wire::report::{LeaderReport, MemberReport};
+use crate::wire::report::{AnswerHash, LeaderReport, MemberReport};
 
 const SHARD_BYTES: u64 = 1 << 20;
 
@@ -409,4 +410,23 @@ fn with_every_shard_everywhere_the_survivors_share_the_shards_of_a_member_and_no
             .iter()
             .all(|row| row.replicas.contains(&Placed { id: ReplicaId(4), home: MemberId(4) }))
     );
+}
+
+/// Random runs meet this only once in thousands of seeds.
+#[test]
+fn no_replica_is_rebalanced_until_the_sources_of_a_copy_agree() {
+    let moves = |hashes: [u32; 2]| {
+        let mut cluster = Cluster::new(4, 3, 3, 0);
+        cluster.running.entry(3).or_default().copies = (0..4).collect();
+        for (member, hash) in (1..).zip(hashes) {
+            let of_shard = |shard| AnswerHash { shard, first: 1, last: 2, hash, replica: 0 };
+            cluster.running.entry(member).or_default().answers = (0..4).map(of_shard).collect();
+        }
+        cluster.add(4, 0);
+        cluster.settle()
+    };
+    assert_eq!([moves([7, 7]), moves([7, 8])], [3, 0]);
+    SWITCHED_OFF.set(vec![Rule::RebalanceAwaitsComparison]);
+    assert_eq!(moves([7, 8]), 3);
+    SWITCHED_OFF.set(Vec::new());
 }
