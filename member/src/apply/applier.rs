@@ -12,7 +12,7 @@ use bytes::Bytes;
 
 use super::checks::AnswerHasher;
 use super::clients::Clients;
-use super::digests::{self, DigestJob};
+use super::hashing::{self, DigestJob};
 use super::kept_answers::{KeptAnswers, bytes_of};
 use super::progress::{Position, Progress};
 use super::saving::{self, Attempt, FREEZE_COPY, NotFrozen};
@@ -380,7 +380,7 @@ impl<S: StateMachine> Applier<S> {
                 let saving = Arc::clone(&self.progress.saving);
                 self.digest_jobs.push(DigestJob { view, hasher, result, saving });
             }
-            Ok(Some((hasher, None))) => result.publish(digests::hash(hasher, |to| state.save(to), |_| true)),
+            Ok(Some((hasher, None))) => result.publish(hashing::hash(hasher, |to| state.save(to), |_| true)),
             Ok(None) => result.publish(catching(|| Ok(state.digest())).unwrap_or(None)),
             Err(_) => result.publish(None),
         }

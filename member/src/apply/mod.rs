@@ -4,6 +4,7 @@ pub(crate) mod applier;
 pub(crate) mod checks;
 pub(crate) mod clients;
 pub(crate) mod digests;
+pub(crate) mod hashing;
 pub(crate) mod kept_answers;
 pub(crate) mod progress;
 pub(crate) mod saving;

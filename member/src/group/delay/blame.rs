@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{MARGIN, is_far_longer};
+use super::comparison::{MARGIN, is_far_longer};
 use crate::wire::echo::Waits;
 
 /// A wait that exceeds the others' by this is a cause, even if it has made a later wait far longer, as a pause does with a queue.

@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use raftring::RequestError;
 
-use super::MARGIN;
+use super::comparison::MARGIN;
 use super::recent_waits::{Percentiles, RecentWaits, STALL_SLOTS_MAX, Slots, WAIT_MAX};
 use crate::limits::RECENT_TICKS;
 use crate::wire::echo::{EchoRequest, EchoResponse};

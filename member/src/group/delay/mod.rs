@@ -16,6 +16,7 @@
 
 pub(crate) mod blame;
 mod coarse;
+mod comparison;
 mod links;
 mod recent_waits;
 mod suspicion;
@@ -29,6 +30,7 @@ use raftring::RequestError;
 use raftring::raft_rs::Ticker;
 
 use self::blame::{Part, median};
+pub(super) use self::comparison::is_far_longer;
 use self::links::Links;
 pub(crate) use self::links::{ECHO_TIMEOUT, Round};
 pub(super) use self::recent_waits::WINDOW_SLOTS;
@@ -38,9 +40,6 @@ use crate::wire::echo::{EchoRequest, EchoResponse, Waits};
 use crate::wire::health::Delay;
 use crate::wire::membership::Membership;
 
-/// A delay is far longer than another one if it exceeds twice that one by more than this.
-pub(super) const MARGIN: Duration = Duration::from_millis(20);
-
 /// The waits of this many first slots do not count, because a start replays logs and opens files.
 const WARM_UP_SLOTS: u64 = 20;
 
@@ -48,10 +47,6 @@ const WARM_UP_SLOTS: u64 = 20;
 const ALERT_SLOTS: u64 = 10;
 
 pub(crate) type SharedMeter = Arc<Mutex<DelayMeter>>;
-
-pub(super) fn is_far_longer(delay: Duration, other: Duration) -> bool {
-    delay > 2 * other + MARGIN
-}
 
 /// The ticks of the meter's thread. They are a little longer than the node's, so that they meet every phase of a periodic pause. A
 /// CPU limit has a period of 100 ms, like the default tick.

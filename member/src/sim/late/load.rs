@@ -2,7 +2,7 @@
 
 use super::Subject;
 use crate::sim::Broken;
-use crate::sim::world::{SECOND, World, draws};
+use crate::sim::world::{MS, SECOND, World, draws};
 
 pub(super) struct Load {
     /// The machines that get the calls.
@@ -51,7 +51,12 @@ impl Load {
             world.advance_to(next.min(end))?;
             for pauses in self.pauses.iter_mut().filter(|pauses| pauses.next <= world.now) {
                 let until = &mut world.machines[pauses.at].paused_until;
-                *until = (pauses.next + pauses.length).max(*until);
+                // A thread that waits for the end of a pause runs then, so two pauses cannot be merged into one.
+                if *until >= world.now {
+                    pauses.next = *until + MS / 10;
+                    continue;
+                }
+                *until = pauses.next + pauses.length;
                 pauses.next += pauses.period;
             }
             if self.next_write <= world.now {

@@ -40,11 +40,11 @@ fn a_seed_repeats_its_run() {
 /// Each rule with a seed that notices it. The cases and the unit tests notice the other rules of shards.
 const RULES: [(Rule, u64); 7] = [
     (Rule::LostRelayIsUnknown, 2),
-    (Rule::WritesTakeOneWay, 158),
-    (Rule::OutputsWaitForJournal, 43),
+    (Rule::WritesTakeOneWay, 159),
+    (Rule::OutputsWaitForJournal, 47),
     (Rule::AcksWaitForJournal, 3),
     (Rule::JournalIsRecycledLast, 1),
-    (Rule::InstallIsReplayed, 125),
+    (Rule::InstallIsReplayed, 205),
     (Rule::ReplicaDirectoryIsSynced, 1),
 ];
 

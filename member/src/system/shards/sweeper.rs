@@ -59,17 +59,18 @@ impl<S: Sharded> Sweeper<S> {
     fn run_round(&self) {
         let deleted = catching(|| self.delete_former_replicas());
         let freed = catching(|| self.keep_room());
-        let failure = match (deleted, freed) {
-            (Err(failure), _) => Some((
-                "the rows of former replicas cannot be deleted from the database, and keep their space",
-                failure,
-            )),
-            (_, Err(failure)) => Some(("the database cannot free its space", failure)),
-            _ => None,
-        };
-        let had_failed = self.has_failed.swap(failure.is_some(), SeqCst);
-        if let Some((what, failure)) = failure.filter(|_| !had_failed) {
-            slog::warn!(self.router.config().logger, "{}: {}", what, failure.reason());
+        let had_failed = self.has_failed.swap(deleted.is_err() || freed.is_err(), SeqCst);
+        let logger = &self.router.config().logger;
+        match (deleted, freed) {
+            (Err(failure), _) if !had_failed => slog::warn!(
+                logger,
+                "the rows of former replicas cannot be deleted from the database, and keep their space: {}",
+                failure.reason()
+            ),
+            (_, Err(failure)) if !had_failed => {
+                slog::warn!(logger, "the database cannot free its space: {}", failure.reason());
+            }
+            _ => {}
         }
         self.is_in_round.store(false, SeqCst);
     }
