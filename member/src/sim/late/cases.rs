@@ -21,6 +21,22 @@ const NARROW: u64 = 500_000;
 const SEED: u64 = 1;
 
 /// Runs a case in one data centre, with the machine that leads the first group.
+fn run<C: Subject>(
+    build: Build<C>,
+    prepare: impl Fn(&mut World<'_, C>),
+    case: impl Fn(&mut World<'_, C>, &mut Load, usize) -> Result<(), Broken>,
+) -> Result<(), Broken> {
+    let mut counts = Counts::default();
+    let world = &mut build(SEED, &mut counts);
+    world.network.tcp = Some(in_regions(&mut |_| 0, MS, MS));
+    prepare(world);
+    C::start(world)?;
+    let mut load = Load::new(SEED, C::members(world), WRITES_PER_SECOND, 16);
+    load.run(world, 15 * SECOND)?;
+    let (_, leader) = C::leaders(world)[0].ok_or("no leader")?;
+    case(world, &mut load, leader)
+}
+
 #[track_caller]
 fn assert_needs<C: Subject>(
     rule: Rule,
@@ -28,19 +44,8 @@ fn assert_needs<C: Subject>(
     prepare: impl Fn(&mut World<'_, C>),
     case: impl Fn(&mut World<'_, C>, &mut Load, usize) -> Result<(), Broken>,
 ) {
-    let run = || {
-        let mut counts = Counts::default();
-        let world = &mut build(SEED, &mut counts);
-        world.network.tcp = Some(in_regions(&mut |_| 0, MS, MS));
-        prepare(world);
-        C::start(world)?;
-        let mut load = Load::new(SEED, C::members(world), WRITES_PER_SECOND, 16);
-        load.run(world, 15 * SECOND)?;
-        let (_, leader) = C::leaders(world)[0].ok_or("no leader")?;
-        case(world, &mut load, leader)
-    };
-    assert_eq!(run(), Ok(()));
-    assert!(without(rule, run).is_err(), "{rule:?} is not noticed");
+    assert_eq!(run(build, &prepare, &case), Ok(()));
+    assert!(without(rule, || run(build, &prepare, &case)).is_err(), "{rule:?} is not noticed");
 }
 
 fn prefer_first<C: Subject>(world: &mut World<'_, C>) {
@@ -103,9 +108,10 @@ pub(in crate::sim) fn a_distant_member_leads_if_it_is_preferred<C: Subject>(buil
     });
 }
 
-pub(in crate::sim) fn a_leader_that_cannot_even_yield_is_replaced<C: Subject>(build: Build<C>) {
-    assert_needs(
-        Rule::TricklingLeaderIsIgnored,
+pub(in crate::sim) fn replace_leader_that_cannot_even_yield<C: Subject>(
+    build: Build<C>,
+) -> Result<(), Broken> {
+    run(
         build,
         |_| {},
         |world, load, late| {
@@ -113,7 +119,7 @@ pub(in crate::sim) fn a_leader_that_cannot_even_yield_is_replaced<C: Subject>(bu
             load.run(world, 8 * SECOND)?;
             check(first_leader(world).1.is_some_and(|at| at != late), || world.describe())
         },
-    );
+    )
 }
 
 pub(in crate::sim) fn both_ends_of_a_broken_link_follow_and_name_it<C: Subject>(build: Build<C>) {

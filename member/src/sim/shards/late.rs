@@ -101,5 +101,5 @@ fn a_distant_member_leads_if_it_is_preferred() {
 #[test]
 #[ignore = "long"]
 fn a_leader_that_cannot_even_yield_is_replaced() {
-    cases::a_leader_that_cannot_even_yield_is_replaced(spread);
+    assert_eq!(cases::replace_leader_that_cannot_even_yield(spread), Ok(()));
 }

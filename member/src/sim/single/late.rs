@@ -6,11 +6,12 @@ use raft::StateRole;
 
 use super::{MACHINES, Single, World};
 use crate::Problem;
+use crate::rules::Rule;
 use crate::sim::Broken;
 use crate::sim::counts::Counts;
 use crate::sim::history::List;
 use crate::sim::late::{self, LIMITS, LOG_BYTES, Subject, cases};
-use crate::sim::sweeps::assert_each_seed_passes;
+use crate::sim::sweeps::{assert_each_seed_passes, without};
 use crate::sim::world::FOR_EVER;
 
 impl Subject for Single {
@@ -84,7 +85,9 @@ fn a_distant_member_leads_if_it_is_preferred() {
 #[test]
 #[ignore = "long"]
 fn a_leader_that_cannot_even_yield_is_replaced() {
-    cases::a_leader_that_cannot_even_yield_is_replaced(build);
+    let run = || cases::replace_leader_that_cannot_even_yield(build);
+    assert_eq!(run(), Ok(()));
+    assert!(without(Rule::TricklingLeaderIsIgnored, run).is_err());
 }
 
 #[test]
