@@ -20,7 +20,7 @@ use crate::wire::health::NodeHealth;
 /// most by which two members differ in noticing that a third one has died.
 const WAIT_TICKS: u32 = 15;
 
-/// The next leader would begin a snapshot anew, and sending one may be what makes this leader late. So it then waits until a
+/// The next leader would begin a snapshot again, and sending one may be what makes this leader late. So it then waits until a
 /// single stall would be forgotten, unless it is stuck.
 const SNAPSHOT_WAIT_TICKS: u32 = WINDOW_SLOTS as u32 + WAIT_TICKS;
 

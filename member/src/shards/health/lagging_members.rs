@@ -12,7 +12,7 @@ use crate::wire::ids::MemberId;
 /// A member is named when it has lagged for this many ticks more than it has kept up.
 const LAGGING_TICKS: u32 = 30 * ELECTION_TICKS as u32;
 
-/// A member that has kept up for this many ticks in a row begins anew.
+/// A member that has kept up for this many ticks in a row begins again.
 const RECOVERED_TICKS: u32 = 2 * ELECTION_TICKS as u32;
 
 #[derive(Default)]
