@@ -49,6 +49,10 @@ pub struct Request {
     pub body: Bytes,
     /// The address of the client; `0.0.0.0:0` for a unix socket.
     pub from: SocketAddr,
+    /// The common name in the client's certificate, if it has presented one.
+    pub common_name: Option<String>,
+    /// True if the client's certificate is [read-only](crate::Tls). The method is then GET or HEAD.
+    pub is_read_only: bool,
 }
 
 impl Request {
@@ -216,6 +220,8 @@ mod tests {
 
     fn request(method: &str) -> Request {
         Request {
+            common_name: None,
+            is_read_only: false,
             method: method.to_owned(),
             path: "/version".to_owned(),
             query: String::new(),

@@ -11,11 +11,24 @@ use thiserror::Error;
 
 use crate::id::MemberId;
 
+/// A certificate with this organizational unit (OU) in its subject is read-only.
+pub(crate) const READ_ONLY_UNIT: &str = "raftring-read-only";
+
+/// What the certificate of a client says about it.
+#[derive(Default)]
+pub(crate) struct ClientSubject {
+    pub(crate) common_name: Option<String>,
+    pub(crate) is_read_only: bool,
+}
+
 /// TLS and mutual authentication between members: `Config::tls`. The names follow etcd's `--peer-...` flags.
 /// All files are in PEM format.
 ///
 /// These settings apply only to `https://` and `unixs://` URLs. `http://` ignores them, so that a cluster can
 /// migrate between the two one member at a time.
+///
+/// A certificate whose subject has `OU=raftring-read-only` cannot act as a member. Its client can only send GET and HEAD requests
+/// to the application's routes.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Tls {

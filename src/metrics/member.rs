@@ -1,12 +1,13 @@
 //! The metrics of raft itself, `raftring_member_*`. All members on a transport share one series per metric.
 
 use std::mem;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use super::family::{Families, Kind, Value};
 use super::health::{Health, ListedMember, ShardCounts};
 use super::number::{Counter, Histogram, ROUND_TRIP_SECONDS};
+use super::work::{self, WorkMetrics};
 use crate::id::MemberId;
 use crate::sync::Mutex;
 
@@ -65,6 +66,7 @@ struct Totals {
     ticks: Counter,
     syncs: Histogram<16>,
     rounds: Histogram<16>,
+    work: OnceLock<Arc<WorkMetrics>>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -158,6 +160,12 @@ impl MemberMetrics {
         self.0.totals.health.lock().shards = Some(shards);
     }
 
+    /// Exports the work of a durable member from now on. A transport has one such member at most.
+    #[doc(hidden)]
+    pub fn attach_work(&self, work: Arc<WorkMetrics>) {
+        let _ = self.0.totals.work.set(work);
+    }
+
     /// Counts a snapshot that the member could not take.
     pub fn count_snapshot_failure(&self) {
         self.0.totals.storage.lock().get_or_insert_default().snapshot_failures += 1;
@@ -180,7 +188,7 @@ impl MemberMetrics {
     }
 
     pub(super) fn export(&self, families: &mut Families, local: MemberId) {
-        let Totals { sums, storage, health, ticks, syncs, rounds } = &*self.0.totals;
+        let Totals { sums, storage, health, ticks, syncs, rounds, work } = &*self.0.totals;
         let sums = *sums.lock();
         let mut export = |kind, name, help, value: Option<Value>| {
             families.begin(kind, name, &["Local"], help);
@@ -266,6 +274,7 @@ impl MemberMetrics {
             "Duration of a round of the raft loop.",
             rounds.value(),
         );
+        work::export(work.get().filter(|_| sums.members > 0).map(Arc::as_ref), families, local);
         if sums.members > 0 {
             health.lock().export(families, local);
         } else {
@@ -318,6 +327,7 @@ impl Default for Totals {
             ticks: Counter::new(),
             syncs: seconds(),
             rounds: seconds(),
+            work: OnceLock::new(),
         }
     }
 }

@@ -18,6 +18,7 @@ mod peer;
 mod registry;
 mod stage;
 mod traffic;
+mod work;
 
 pub use family::{Families, Family, Kind, Sample, TEXT_CONTENT_TYPE, Value};
 #[doc(hidden)]
@@ -35,3 +36,5 @@ pub(crate) use traffic::FlushCounts;
 #[doc(hidden)]
 pub use traffic::Follower;
 pub use traffic::{AppendMeter, FLUSH_MESSAGES, Flushes, Server};
+#[doc(hidden)]
+pub use work::{CallKind, CallOutcome, WorkLevels, WorkMetrics};

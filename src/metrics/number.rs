@@ -18,6 +18,7 @@ impl Counter {
     }
 
     /// Adds to the counter.
+    #[inline]
     pub fn add(&self, count: u64) {
         self.0.fetch_add(count, Ordering::Relaxed);
     }
@@ -94,10 +95,15 @@ impl<const N: usize> Histogram<N> {
 
     /// Records a duration.
     pub fn observe(&self, took: Duration) {
+        self.observe_many(took, 1);
+    }
+
+    /// Records the same duration `count` times.
+    pub(super) fn observe_many(&self, took: Duration, count: u32) {
         let seconds = took.as_secs_f64();
         let bucket = self.bounds.iter().position(|bound| seconds <= *bound);
-        bucket.map_or(&self.above, |at| &self.buckets[at]).add(1);
-        let add = |bits| Some((f64::from_bits(bits) + seconds).to_bits());
+        bucket.map_or(&self.above, |at| &self.buckets[at]).add(count.into());
+        let add = |bits| Some((f64::from_bits(bits) + seconds * f64::from(count)).to_bits());
         let _always = self.sum.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add);
     }
 

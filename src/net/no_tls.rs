@@ -7,7 +7,7 @@ use std::io;
 use crate::buf::Chain;
 use crate::net::conn::{Conn, Network};
 use crate::proto::peer_url::PeerUrl;
-use crate::tls::{Tls, TlsError, TlsFileError};
+use crate::tls::{ClientSubject, Tls, TlsError, TlsFileError};
 
 pub(crate) struct Halves {
     pub(crate) sealer: Sealer,
@@ -63,6 +63,10 @@ pub(crate) async fn connect(_conn: &mut Conn, network: &Network<'_>, _url: &Peer
 
 pub(crate) async fn accept(_conn: &mut Conn, _network: &Network<'_>) -> Result<Option<Vec<u8>>, TlsError> {
     Err(TlsError::NotConfigured)
+}
+
+pub(crate) fn client_subject(_der: &[u8]) -> ClientSubject {
+    ClientSubject::default()
 }
 
 pub(crate) async fn deny(_conn: &mut Conn) {}

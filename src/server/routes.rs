@@ -14,6 +14,7 @@ use crate::proto::probe::write_probe_answer;
 use crate::routes::{Answer, Reply, Request, Routes};
 use crate::runtime::clock::now_unix_s;
 use crate::runtime::oneshot;
+use crate::tls::READ_ONLY_UNIT;
 
 /// The limit on probes per second that get a response. 128 members send 64.
 const PROBES: u32 = 1_000;
@@ -56,6 +57,8 @@ impl Served<'_> {
                 headers: head.fields(),
                 body,
                 from,
+                common_name: self.subject.common_name.clone(),
+                is_read_only: self.subject.is_read_only,
             },
             Reply::new(|answer| sender.send(answer)),
         );
@@ -75,6 +78,13 @@ impl Served<'_> {
             other => other,
         })
     }
+}
+
+/// The response to a request that a read-only certificate does not allow.
+pub(super) fn forbidden(request: &RequestHead<'_>) -> Response {
+    let text = format!("the certificate has OU={READ_ONLY_UNIT}, and so allows only GET outside of /raft\n");
+    let answer = Answer::new(403, "text/plain; charset=utf-8", text).expect("the content type is valid");
+    written(&answer, request, false)
 }
 
 fn written(answer: &Answer, request: &RequestHead<'_>, keep_alive: bool) -> Response {

@@ -11,6 +11,18 @@ use x509_parser::extensions::{ExtendedKeyUsage, GeneralName};
 use x509_parser::time::ASN1Time;
 use x509_parser::x509::{X509Name, X509Version};
 
+use crate::tls::{ClientSubject, READ_ONLY_UNIT};
+
+/// Describes a client by its certificate, which the handshake has verified.
+pub(crate) fn client_subject(der: &[u8]) -> ClientSubject {
+    let der = CertificateDer::from(der);
+    let describe = |certificate: Certificate<'_>| ClientSubject {
+        common_name: certificate.common_name().map(str::to_owned),
+        is_read_only: certificate.is_read_only(),
+    };
+    Certificate::parse(&der).map(describe).unwrap_or_default()
+}
+
 #[derive(Clone)]
 pub(super) struct Certificate<'a> {
     pub(super) der: &'a CertificateDer<'a>,
@@ -41,6 +53,12 @@ impl<'a> Certificate<'a> {
     /// The last common name, as in Go.
     pub(super) fn common_name(&self) -> Option<&str> {
         self.x509.subject().iter_common_name().last()?.as_str().ok()
+    }
+
+    /// True if its subject marks it as that of a client which may only look.
+    pub(super) fn is_read_only(&self) -> bool {
+        let mut units = self.x509.subject().iter_organizational_unit().filter_map(|unit| unit.as_str().ok());
+        units.any(|unit| unit.trim().eq_ignore_ascii_case(READ_ONLY_UNIT))
     }
 
     /// The serial number, without leading zeros.

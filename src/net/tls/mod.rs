@@ -27,6 +27,7 @@ mod tests;
 mod verifier;
 mod vocabulary;
 
+pub(crate) use certificate::client_subject;
 pub(crate) use credentials::Credentials;
 pub(crate) use handshake::{accept, connect, deny};
 pub(crate) use open::Opener;

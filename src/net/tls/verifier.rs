@@ -13,6 +13,7 @@ use webpki::{EndEntityCert, ExtendedKeyUsageValidator, KeyPurposeIdIter, KeyUsag
 use super::certificate::Certificate;
 use super::refusal::{Chain, Refusal, wrong_purpose};
 use super::vocabulary::Vocabulary;
+use crate::tls::READ_ONLY_UNIT;
 
 /// The object identifier of the purpose "any", which Go accepts.
 const ANY_PURPOSE: [usize; 5] = [2, 5, 29, 37, 0];
@@ -79,6 +80,7 @@ impl Verifier {
                 .iter()
                 .filter_map(Certificate::parse)
                 .try_for_each(|one| self.check_revoked(&one))?;
+            check_read_only(&certificate, intermediates, purpose)?;
             self.check_names(&certificate, name)
         };
         checked().map_err(|refusal| {
@@ -185,6 +187,23 @@ impl Verifier {
             }));
         }
         Ok(())
+    }
+}
+
+/// A read-only certificate may only identify a client. It must not sign another one, which could lack the mark.
+fn check_read_only(
+    certificate: &Certificate<'_>,
+    intermediates: &[CertificateDer<'_>],
+    purpose: KeyUsage,
+) -> Result<(), Refusal> {
+    let of_server = (purpose == KeyUsage::server_auth()).then(|| certificate.clone());
+    let mut trusted = of_server.into_iter().chain(intermediates.iter().filter_map(Certificate::parse));
+    match trusted.find(Certificate::is_read_only) {
+        Some(marked) => Err((
+            CertificateError::ApplicationVerificationFailure,
+            format!("{marked} has OU={READ_ONLY_UNIT}, so it can neither be a member's nor sign one"),
+        )),
+        None => Ok(()),
     }
 }
 
