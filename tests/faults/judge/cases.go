@@ -93,7 +93,8 @@ func writeOverSlowLink(c *cluster) (summary string) {
 	return fmt.Sprint(summary, ", attempt ", attempts)
 }
 
-// disturbLiveLeader shows followers what they would see of a leader's crash. The term must not change.
+// disturbLiveLeader shows followers what they would see of a leader's crash. None may depose the leader, but the leader
+// may transfer its leadership, because its link is broken.
 func disturbLiveLeader(c *cluster) string {
 	c.startThree()
 	attempts := c.conclude(func() (string, bool) {
@@ -102,6 +103,7 @@ func disturbLiveLeader(c *cluster) string {
 		if leader == nil {
 			return "", false
 		}
+		transfersBefore := c.transfers
 		// Nothing is written during a fault, so each follower's log could win an election.
 		for _, follower := range c.others(leader) {
 			c.resetConnectionsOf(follower)
@@ -117,7 +119,7 @@ func disturbLiveLeader(c *cluster) string {
 		c.resetConnectionsOf(leader)
 		_, termAfter := c.awaitLeader()
 		stalls := stopWatching()
-		if c.failed() || termAfter == term {
+		if c.failed() || termAfter-term <= c.transfers-transfersBefore {
 			return "", false
 		}
 		return fmt.Sprintf("the live leader %v was deposed, after stalls of %v", leader, stalls), stalls >= stallsMin

@@ -34,6 +34,8 @@ type cluster struct {
 	// The member that has last logged its election: in any group, and by the prefix of the group's log lines.
 	lastElected   *member
 	lastElectedIn map[string]*member
+	// The elections that members have begun because their leader told them to.
+	transfers int
 	// Receives the line at the moment that a member logs an election, a snapshot or a membership change.
 	criticalMoments chan logLine
 	// All initial members have served.

@@ -66,7 +66,7 @@ func (c *cluster) impairForGood(random *rand.Rand) string {
 
 func (c *cluster) drawImpairment(random *rand.Rand, m, other *member) impairment {
 	one, pair := []*member{m}, []*member{m, other}
-	// Only members with shards know which links are broken.
+	// Only members with shards notice each of the further kinds of broken links.
 	kinds := 4
 	if c.shards > 0 {
 		kinds = 7

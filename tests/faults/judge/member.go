@@ -143,6 +143,8 @@ func (m *member) followLog(output io.Reader) (lastLine string) {
 			if termAfterRecovery.MatchString(line) && !slices.Contains(c.recovered, shardOfGroup(group)) {
 				m.judgeRecovery(shardOfGroup(group), lastLine)
 			}
+		case strings.Contains(line, "starts an election to get leadership"):
+			c.transfers++
 		case recoverResponse.MatchString(line):
 			m.noteRecoverResponse(lastLine)
 		case c.isSpread && group != "" && strings.HasPrefix(line, group+"switched to conf"):
