@@ -73,7 +73,9 @@ impl Impaired {
 
     fn track_better_voters(&mut self, state: &RaftState, own: NodeHealth, is_excused: bool) {
         let is_worse = if is_excused { has_more_faults } else { is_worse };
-        let is_better = |id: &u64| is_worse(own, state.peers.health(*id));
+        // The last report of a silent voter is from before its silence, which counts as a fault at all other members.
+        let is_heard = |id| state.peers.was_heard_within(id, ELECTION_TICKS);
+        let is_better = |id: &u64| is_heard(*id) && is_worse(own, state.peers.health(*id));
         let since = |id| (id, self.better_since.get(&id).copied().unwrap_or(state.now.elapsed));
         self.better_since = state.membership.voters().filter(is_better).map(since).collect();
         self.has_tried &= !self.better_since.is_empty();
@@ -150,6 +152,22 @@ mod tests {
         assert_eq!(transfer([slow, cut_off, impairment(0, 190)]), None);
         assert_eq!(transfer([impairment(0, 40), healthy, healthy]), None);
         assert_eq!(transfer([cut_off, None, None]), None, "an earlier release may be just as impaired");
+    }
+
+    #[test]
+    fn a_voter_that_returns_from_a_pause_is_not_better_by_its_last_report() {
+        let mut state = leader_with_all_committed();
+        let health =
+            |unreachable| NodeHealth { impairment: impairment(unreachable, 10), ..NodeHealth::good() };
+        let mut impaired = Impaired::default();
+        for tick in 0..50 {
+            state.pass(1);
+            state.hear(2, health(1));
+            if !(1..40).contains(&tick) {
+                state.hear(3, health(0));
+            }
+            assert_eq!(impaired.tick(&state, health(1), false), None, "at tick {tick}");
+        }
     }
 
     #[test]
