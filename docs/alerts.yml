@@ -33,7 +33,7 @@ groups:
           runbook: docs/troubleshooting.md#raftringmemberstopped
           url: *url_of_local
 
-      # The gauges of a blocked member keep their values. Needs two samples a minute.
+      # The gauges of a blocked member keep their values. Needs two samples a minute. With shards this sees only the root group.
       - alert: RaftringMemberHangs
         expr: rate(raftring_member_ticks_total[1m]) == 0 and raftring_member_has_leader
         for: 1m
@@ -72,7 +72,7 @@ groups:
           summary: "The member at {{ $labels.Url }} is over 1,000 entries behind: check its process, disk and network."
           runbook: docs/troubleshooting.md#raftringmemberlags
 
-      # With shards, the alerts on leaders, lag and indexes see only the root group. These three cover the shards.
+      # With shards, RaftringNoLeader sees only the root group. These three cover the shards.
       - alert: RaftringShardsLeaderless
         expr: raftring_member_shards_leaderless > 0
         for: 1m
@@ -151,7 +151,8 @@ groups:
           runbook: docs/troubleshooting.md#raftringsnapshotnottaken
           url: *url_of_local
 
-      # With multi-raft the counter is the sum of all groups: multiply the 3 by their number.
+      # With multi-raft the counter is the sum of all groups: multiply the 3 by their number. With shards it has only the
+      # root group.
       - alert: RaftringFrequentElections
         expr: increase(raftring_member_leader_changes_total[15m]) > 3
         for: 5m
@@ -162,7 +163,7 @@ groups:
           url: *url_of_local
 
       - alert: RaftringApplyBehind
-        expr: raftring_member_commit_index - raftring_member_applied_index > 5000
+        expr: (raftring_member_unapplied_entries or raftring_member_commit_index - raftring_member_applied_index) > 5000
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -170,6 +171,7 @@ groups:
           runbook: docs/troubleshooting.md#raftringapplybehind
           url: *url_of_local
 
+      # With shards this sees only the root group. RaftringProblem names a shard's state machine that hangs.
       - alert: RaftringApplyStalled
         expr: >-
           raftring_member_commit_index offset 2m > raftring_member_applied_index
@@ -214,6 +216,7 @@ groups:
           url: &url_of_to >-
             {{ with printf "raftring_member_info{Member=%q}" $labels.To | query }}{{ . | first | label "Url" }}{{ end }}
 
+      # With shards this sees only the root group. RaftringProblem names a slow member.
       - alert: RaftringSlowFollower
         expr: >-
           rate(raftring_append_answer_seconds_sum[2m]) / rate(raftring_append_answer_seconds_count[2m]) > 0.01

@@ -7,6 +7,7 @@ use std::path::Path;
 
 use raftring::Tls;
 
+use crate::stderr::{LEVEL_VARIABLE, Verbosity};
 use crate::{Config, Failure, os_error};
 
 /// A file of this size or more is refused as a token file.
@@ -25,7 +26,8 @@ impl Config {
     /// | `RAFTRING_LEADER_PRIORITY` | the priority, from 0 to 255 |
     ///
     /// # Errors
-    /// [`Failure::Config`] if the variables contradict each other, the token's file cannot be read, or the priority is invalid.
+    /// [`Failure::Config`] if the variables contradict each other, the token's file cannot be read, or the priority or the
+    /// level in `RAFTRING_LOG` is invalid.
     pub fn with_env(self) -> Result<Self, Failure> {
         self.with_variables(|name| std::env::var_os(name))
     }
@@ -61,6 +63,12 @@ impl Config {
                 return wrong("leader_priority", &advice);
             };
             self.leader_priority = priority;
+        }
+        if let Some(text) = trimmed(LEVEL_VARIABLE).filter(|text| Verbosity::named(text).is_none()) {
+            return wrong(
+                "logger",
+                &format!("{LEVEL_VARIABLE} is {text:?}: give error, warn, notice, info or debug"),
+            );
         }
         Ok(self)
     }

@@ -1,13 +1,62 @@
-//! The default logger. A member's warning needs an operator's attention, so it is printed even if the application sets no logger.
+//! The default logger. An operator needs a member's warnings and events, so they are printed even if the application sets no logger.
 
 use std::env;
 use std::io::{self, Write};
 use std::os::fd::AsFd;
+use std::sync::LazyLock;
 
 use jiff::Timestamp;
 use slog::{Drain, Level, Never, OwnedKVList, Record};
 
-/// Prints the warnings and errors of the member and of its transport, but no lines of raft-rs.
+/// The tag of the `info` lines that are printed by default.
+pub(crate) const NOTICE: &str = "notice";
+
+pub(crate) const LEVEL_VARIABLE: &str = "RAFTRING_LOG";
+
+/// Each level also prints the lines of those before it.
+#[derive(Clone, Copy, Debug, PartialEq, PartialOrd)]
+pub(crate) enum Verbosity {
+    Error,
+    Warn,
+    /// The events of the history, and the progress of a start.
+    Notice,
+    /// The other lines of the member and of its transport.
+    Info,
+    /// The lines of raft-rs, up to its level `info`.
+    Debug,
+}
+
+impl Verbosity {
+    pub(crate) fn named(name: &str) -> Option<Self> {
+        Some(match &*name.trim().to_ascii_lowercase() {
+            "error" => Self::Error,
+            "warn" | "warning" => Self::Warn,
+            "notice" | "" => Self::Notice,
+            "info" => Self::Info,
+            "debug" => Self::Debug,
+            _ => return None,
+        })
+    }
+
+    /// Returns `None` for a line that is never printed.
+    fn of(record: &Record<'_>) -> Option<Self> {
+        Some(match record.level() {
+            Level::Debug | Level::Trace => return None,
+            _ if !record.module().starts_with(env!("CARGO_CRATE_NAME")) => Self::Debug,
+            Level::Critical | Level::Error => Self::Error,
+            Level::Warning => Self::Warn,
+            Level::Info if record.tag() == NOTICE => Self::Notice,
+            Level::Info => Self::Info,
+        })
+    }
+}
+
+/// `Config::with_env` refuses a name that is not known.
+static VERBOSITY: LazyLock<Verbosity> = LazyLock::new(|| {
+    Verbosity::named(&env::var(LEVEL_VARIABLE).unwrap_or_default()).unwrap_or(Verbosity::Notice)
+});
+
+/// Prints the lines that the variable `RAFTRING_LOG` selects.
 pub(crate) struct Stderr;
 
 impl Drain for Stderr {
@@ -15,8 +64,7 @@ impl Drain for Stderr {
     type Err = Never;
 
     fn log(&self, record: &Record<'_>, _: &OwnedKVList) -> Result<(), Never> {
-        if record.level().is_at_least(Level::Warning) && record.module().starts_with(env!("CARGO_CRATE_NAME"))
-        {
+        if Verbosity::of(record).is_some_and(|needed| needed <= *VERBOSITY) {
             let message = format!("raftring-member: {}", record.msg());
             let is_journal = env::var("JOURNAL_STREAM").is_ok_and(|stream| is_stream(io::stderr(), &stream));
             let lines = match is_journal {
@@ -40,7 +88,8 @@ fn for_journal(level: Level, message: &str) -> String {
     let prefix = match level {
         Level::Critical => "<2>",
         Level::Error => "<3>",
-        _ => "<4>",
+        Level::Warning => "<4>",
+        _ => "<6>",
     };
     message.lines().flat_map(|line| [prefix, line, "\n"]).collect()
 }

@@ -13,6 +13,7 @@ use std::io::Write;
 #[derive(Clone, Copy, Debug)]
 #[allow(missing_docs, reason = "most names say it all")]
 pub enum Need {
+    Chromium,
     Curl,
     /// A temporary directory on a disk, and a kernel that counts the pages that a thread dirties.
     DirtyPages,
@@ -29,6 +30,7 @@ pub enum Need {
     Mounts,
     NetworkNamespaces,
     Openssl,
+    Prometheus,
     Promtool,
     /// `redis-cli` and `redis-benchmark`.
     RedisTools,

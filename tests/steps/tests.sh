@@ -83,7 +83,8 @@ run_faults() {
 
 # The member's simulator has its own step, in which it is optimised.
 step_long_tests() {
-    install_promtool
+    install_prometheus
+    need chromium --no-install-recommends chromium
     build_tests --examples
     # Many of them keep a cluster busy until they end, so more threads would only make each take longer.
     step "long tests" with RUST_TEST_THREADS="${RUST_TEST_THREADS:-3}" with_release test_all --tests -- --ignored \

@@ -60,22 +60,28 @@ has_protoc() {
     return 1
 }
 
-# promtool, which checks the alerts. It is unpacked into the target directory, because Debian 12 has it only in the package of the
-# Prometheus server, whose installation would start that.
-install_promtool() {
-    local directory=$target/promtool package=prometheus
-    PATH=$PATH:$directory
-    if ! command -v promtool >/dev/null && command -v apt-get >/dev/null; then
-        echo "== unpacking promtool"
-        # The package lists may be missing or outdated.
-        as_root apt-get update >/dev/null 2>&1
-        ! apt-cache show promtool 2>/dev/null | grep -q '^Filename:' || package=promtool
-        (
-            mkdir -p "$directory" && cd "$directory" && apt-get download "$package" &&
-                dpkg-deb --extract ./*.deb files && mv files/usr/bin/promtool .
-        ) >/dev/null 2>&1
-        rm -rf "$directory/files" "$directory"/*.deb
-    fi
+# unpack_program <program of Prometheus> <Debian packages...>: takes it from the first of them that exists, into the target directory.
+unpack_program() {
+    local directory=$target/unpacked package
+    [[ :$PATH: = *:$directory:* ]] || PATH=$PATH:$directory
+    ! command -v "$1" >/dev/null && command -v apt-get >/dev/null || return 0
+    echo "== unpacking $1"
+    # The package lists may be missing or outdated.
+    as_root apt-get update >/dev/null 2>&1
+    for package in "${@:2}"; do
+        ! apt-cache show "$package" 2>/dev/null | grep -q '^Filename:' || break
+    done
+    (
+        mkdir -p "$directory" && cd "$directory" && apt-get download "$package" &&
+            dpkg-deb --extract ./*.deb files && mv files/usr/bin/prom* .
+    ) >/dev/null 2>&1
+    rm -rf "$directory/files" "$directory"/*.deb
+}
+
+# An installation of Prometheus would start its server. Debian 12 has promtool in the same package.
+install_prometheus() {
+    unpack_program prometheus prometheus
+    unpack_program promtool promtool prometheus
 }
 
 # The parts of the Rust toolchain that a minimal one lacks.

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{Args, Parser, Subcommand};
+use clap::{Args, Parser, Subcommand, ValueEnum};
 use jiff::{Span, SpanRelativeTo};
 
 use crate::part::Part;
@@ -67,6 +67,29 @@ pub(crate) struct Connection {
 pub(crate) enum Command {
     /// Show all members, and whether a voter can be lost
     Status,
+    /// List the shards with their load over one second, the busiest first, and what the calls at each member wait for
+    Shards {
+        /// The column that decides the order. Amounts come largest first
+        #[arg(long, value_name = "COLUMN", default_value = "calls", ignore_case = true)]
+        sort: Column,
+        /// Print only the first so many shards
+        #[arg(long, value_name = "COUNT")]
+        limit: Option<usize>,
+    },
+    /// Print the cluster's history: members, problems, replica moves, and the calls of operators
+    Events {
+        /// Only the events of this last time, such as 30m or 12h
+        #[arg(long, value_name = "TIME", value_parser = time)]
+        since: Option<Duration>,
+        /// Go on, and print new events as they come
+        #[arg(long, short)]
+        follow: bool,
+    },
+    /// Write one HTML page with the problems, the shards, the history, and each member's settings and metrics
+    Report {
+        /// Where to save it, such as cluster.html
+        file: PathBuf,
+    },
     /// Wait for a condition, as before each step of a rolling restart
     Wait {
         #[command(flatten)]
@@ -224,6 +247,23 @@ pub(crate) enum Command {
         /// The shell
         shell: clap_complete::Shell,
     },
+}
+
+#[derive(Clone, Copy, ValueEnum)]
+pub(crate) enum Column {
+    /// Writes and queries together
+    Calls,
+    Shard,
+    Leader,
+    Replicas,
+    Size,
+    Writes,
+    Queries,
+    /// The time in `apply` and in queries
+    Busy,
+    Lag,
+    /// The bytes left of a move
+    Move,
 }
 
 #[derive(Args, Clone, Copy)]

@@ -2,11 +2,12 @@
 
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::client::Client;
 use crate::exit::{Exit, Problem};
-use crate::output::note;
+use crate::output::{NOTE_INTERVAL, note};
+use crate::pace::Pace;
 use crate::shard_health::{counted, moves_left};
 use crate::survey::Survey;
 
@@ -62,14 +63,19 @@ fn with_progress<T>(client: &Client, survey: &Survey, url: &String, wait: impl F
     })
 }
 
-/// Prints a line at each change, until the sender of `ended` is dropped.
+/// Prints a line at each change of the moves, and now and then one with a new estimate, until the sender of `ended` is dropped.
 fn show_progress(client: &Client, survey: &Survey, url: &String, ended: &Receiver<()>) {
     let mut shown = String::new();
+    let mut noted = Instant::now();
+    let mut pace = Pace::default();
     while ended.recv_timeout(PROGRESS_INTERVAL) == Err(RecvTimeoutError::Timeout) {
-        let line = survey.repeat(client).ok().and_then(|survey| progress(&survey, url));
-        if let Some(line) = line.filter(|line| *line != shown) {
-            note(&line);
+        let Ok(survey) = survey.repeat(client) else { continue };
+        let estimate = pace.estimate(survey.view.spread(), Instant::now());
+        let has_new_estimate = !estimate.is_empty() && noted.elapsed() >= NOTE_INTERVAL;
+        if let Some(line) = progress(&survey, url).filter(|line| *line != shown || has_new_estimate) {
+            note(&format!("{line}{estimate}"));
             shown = line;
+            noted = Instant::now();
         }
     }
 }

@@ -1,5 +1,6 @@
 //! Operates a cluster of `raftring-member` through the peer port of any member. See `README.md` beside the manifest.
 
+mod activity;
 mod advice;
 mod app_version;
 mod backup;
@@ -14,15 +15,19 @@ mod drain;
 #[expect(dead_code, reason = "this program gets only some kinds of errors")]
 #[path = "../../src/error_samples.rs"]
 mod error_samples;
+mod events;
 mod exit;
 mod filled;
 mod findings;
+mod history;
 mod interrupt;
 mod log;
 mod offline;
 mod operation;
 mod outdated;
 mod output;
+mod pace;
+mod page;
 mod part;
 mod partial;
 mod ready;
@@ -31,6 +36,7 @@ mod recover_shards;
 mod report;
 mod shard_calls;
 mod shard_health;
+mod shards;
 mod snapshot;
 mod spread;
 mod status;
@@ -66,6 +72,9 @@ fn run(cli: Cli, out: &Output) -> Result<(), Problem> {
     let client = || Client::new(&cli.connection);
     match cli.command {
         Command::Status => status::run(&client()?, out),
+        Command::Shards { sort, limit } => shards::run(&client()?, out, sort, limit),
+        Command::Events { since, follow } => events::run(&client()?, out, since, follow),
+        Command::Report { file } => page::save(&client()?, out, &file),
         Command::Wait { conditions, timeout, .. } if conditions.ready => {
             ready::wait(&client()?, out, timeout)
         }

@@ -3,8 +3,8 @@
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{env, thread};
 
 use raftring_member::raftring::{GetOptions, GetReply};
 use raftring_member::status_report::{ClusterKind, Report};
@@ -175,6 +175,7 @@ impl Operation {
     /// Waits as long as the member responds that the call runs.
     pub(crate) fn run(&self, mut order: Value) -> Result<Outcome, Setback> {
         order["cluster"] = self.cluster.clone().into();
+        order["user"] = user().into();
         let unknown = |cause: &str| {
             Setback::last(Exit::Unknown.because(format!(
                 "the outcome is unknown ({cause}): it may take effect, now or later; see `raftring-ctl status`"
@@ -221,6 +222,12 @@ impl Operation {
         loop {
             match self.request("", Some(order)) {
                 Err(NoResponse { problem, may_have_arrived: false }) => return Err(Setback::local(problem)),
+                // The transport refuses such a certificate before any route sees the order.
+                Ok(reply) if reply.status == 403 && reply.body.starts_with(b"the certificate has OU=") => {
+                    let advice =
+                        "the certificate of --cert is read-only: changes and backups need another one";
+                    return Err(Setback::last(Exit::Unauthorized.because(advice)));
+                }
                 Ok(reply) if matches!(reply.status, 401 | 403) => {
                     return Err(Setback::last(Exit::Unauthorized.because(Outcome::of(&reply).message)));
                 }
@@ -277,6 +284,13 @@ impl Outcome {
         let other = || Self { message: format!("status {}", reply.status), ..Self::default() };
         serde_json::from_slice(&reply.body).unwrap_or_else(|_| other())
     }
+}
+
+/// The name under which the cluster's history has the calls of this command.
+fn user() -> Option<String> {
+    ["SUDO_USER", "USER", "LOGNAME"]
+        .into_iter()
+        .find_map(|name| env::var(name).ok().filter(|it| !it.is_empty()))
 }
 
 /// The token goes only to a member that needs it, and in plain text only if the user has given a plain endpoint.

@@ -3,12 +3,15 @@
 use std::cell::Cell;
 use std::fmt::Write as _;
 use std::io::{self, IsTerminal as _, Write as _};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use jiff::Timestamp;
 use serde_json::Value;
 
 use crate::exit::{Exit, Problem};
+
+/// The time between two lines about a wait.
+pub(crate) const NOTE_INTERVAL: Duration = Duration::from_secs(5);
 
 pub(crate) struct Output {
     pub(crate) is_json: bool,
@@ -112,6 +115,12 @@ pub(crate) fn table<const N: usize>(headings: [&str; N], rows: &[[String; N]]) -
         }
     }
     lines.iter().map(|line| line.trim_end().to_owned()).collect()
+}
+
+/// Returns a time in milliseconds since 1970 as in RFC 3339, in UTC and to the second.
+pub(crate) fn second(time_ms: u64) -> String {
+    let time = Timestamp::from_second((time_ms / 1_000) as i64);
+    time.map_or_else(|_| "invalid".to_owned(), |time| time.to_string())
 }
 
 /// Returns the time as in RFC 3339, in UTC and to the microsecond.

@@ -7,8 +7,8 @@ use serde_json::json;
 
 use crate::client::Client;
 use crate::exit::{Exit, Problem};
-use crate::output::{Output, note};
-use crate::wait::{NOTE_INTERVAL, PAUSE};
+use crate::output::{NOTE_INTERVAL, Output, note};
+use crate::wait::PAUSE;
 
 pub(crate) fn wait(client: &Client, out: &Output, timeout: Duration) -> Result<(), Problem> {
     let began = Instant::now();

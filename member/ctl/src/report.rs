@@ -10,11 +10,23 @@ use raftring_member::{MEMBERS_MAX, normalize_url};
 use crate::client::{Client, NEEDS_CERTIFICATE, RETRY_PAUSE, is_overloaded};
 use crate::exit::{Exit, Problem};
 
+/// The metrics of a member with 63 peers have about an eighth of this size.
+const BODY_BYTES_MAX: usize = 8 << 20;
+
 const REQUIRES_TLS: &str = "it requires TLS: its URL begins with https://";
 
 pub(crate) fn fetch(client: &Client, address: &str) -> Result<Report, Problem> {
+    fetch_at(client, address, "/status")
+}
+
+/// Like `fetch`, with [`Report::detail`] unless the member is of 0.5.0 or earlier.
+pub(crate) fn fetch_in_detail(client: &Client, address: &str) -> Result<Report, Problem> {
+    fetch_at(client, address, "/status?detail")
+}
+
+fn fetch_at(client: &Client, address: &str, path: &str) -> Result<Report, Problem> {
     let get = |path| get_patiently(client, address, path);
-    let reply = get("/status")?;
+    let reply = get(path)?;
     let report = match reply.status {
         200 => serde_json::from_slice(&reply.body).ok().filter(|report: &Report| report.release.is_some()),
         404 => str::from_utf8(&get("/member")?.body).ok().and_then(from_hello),
@@ -62,8 +74,9 @@ fn is_valid(report: &Report) -> bool {
 }
 
 /// An overloaded member responds with 503, or closes the connection. Then this asks again, within the response timeout.
-fn get_patiently(client: &Client, address: &str, path: &str) -> Result<GetReply, Problem> {
+pub(crate) fn get_patiently(client: &Client, address: &str, path: &str) -> Result<GetReply, Problem> {
     let (mut options, began) = (client.options.clone(), Instant::now());
+    options.body_bytes_max = BODY_BYTES_MAX;
     loop {
         let response = client.request(&options, address, path, None);
         options.timeout = client.options.timeout.saturating_sub(began.elapsed() + RETRY_PAUSE);

@@ -43,54 +43,87 @@ struct Row<'a> {
     zone: Option<&'a String>,
 }
 
-pub(crate) fn run(client: &Client, out: &Output) -> Result<(), Problem> {
-    let (began, mut survey) = (Instant::now(), Survey::take(client)?);
-    if began.elapsed() > AGE_MAX {
-        survey = survey.repeat(client)?;
-    }
-    let (view, members) = (&survey.view, survey.members());
-    let is_outside = |url: &&String| !members.contains(url) && !view.urls().any(|known| known == *url);
-    let mut urls = members.clone();
-    urls.extend(survey.reports().map(|(_, report)| &report.url).filter(is_outside));
-    let rows = Vec::from_iter(urls.into_iter().map(|url| Row::new(&survey, url)));
+/// What `status` says below its table.
+pub(crate) struct Assessment {
+    pub(crate) summary: Vec<String>,
+    pub(crate) problems: Vec<String>,
+    pub(crate) notes: Vec<String>,
+}
 
-    let mut problems = Vec::from_iter(rows.iter().filter_map(Row::problem));
-    if view.is_old() {
-        problems.push(
-            "members of 0.3.0 and earlier report no roles, leader, lag or disk space: upgrade one".into(),
-        );
-    } else if view.leader.is_none() {
-        problems.push("no member that responds knows a leader".to_owned());
+impl Assessment {
+    pub(crate) fn of(client: &Client, survey: &Survey) -> Self {
+        let view = &survey.view;
+        let rows = rows(survey);
+        let mut problems = Vec::from_iter(rows.iter().filter_map(Row::problem));
+        if view.is_old() {
+            problems.push(
+                "members of 0.3.0 and earlier report no roles, leader, lag or disk space: upgrade one".into(),
+            );
+        } else if view.leader.is_none() {
+            problems.push("no member that responds knows a leader".to_owned());
+        }
+        let mut notes = Vec::from_iter(rows.iter().flat_map(|row| row.notes(view)));
+        let shards = ShardHealth::of(survey);
+        problems.extend(shards.iter().flat_map(ShardHealth::problems));
+        notes.extend(shards.iter().flat_map(ShardHealth::notes));
+        let findings = Findings::of(survey);
+        problems.extend(findings.problems());
+        notes.extend(findings.notes());
+        for endpoint in client.endpoints.iter().filter(|url| is_outside(survey, url)) {
+            let problem = survey.answers[endpoint].as_ref().err();
+            notes.extend(problem.map(|it| format!("endpoint {endpoint}: {}", it.message)));
+        }
+
+        let group = if shards.is_some() { "root group: " } else { "" };
+        let position =
+            (!view.is_old()).then(|| format!(", {group}term {}, committed {}", view.term, view.committed));
+        let mut summary = vec![cluster_of(view) + &position.unwrap_or_default()];
+        summary.extend(app_version::summary(survey));
+        summary.extend(shards.as_ref().map(ShardHealth::summary));
+        summary.extend(view.spread().map(|_| verdict("balanced", wait::balanced(survey))));
+        summary.push(verdict("can lose a voter", wait::can_lose_voter(survey)));
+        summary.extend(findings.can_lose_zone().map(|result| verdict("can lose a zone", result)));
+        Self { summary, problems, notes }
     }
-    let mut notes = Vec::from_iter(rows.iter().flat_map(|row| row.notes(view)));
-    let shards = ShardHealth::of(&survey);
-    problems.extend(shards.iter().flat_map(ShardHealth::problems));
-    notes.extend(shards.iter().flat_map(ShardHealth::notes));
-    let findings = Findings::of(&survey);
-    problems.extend(findings.problems());
-    notes.extend(findings.notes());
-    for endpoint in client.endpoints.iter().filter(is_outside) {
-        notes.extend(
-            survey.answers[endpoint].clone().err().map(|it| format!("endpoint {endpoint}: {}", it.message)),
-        );
-    }
-    let can_lose_voter = wait::can_lose_voter(&survey);
+}
+
+/// Takes a survey none of whose responses has waited long for a silent member.
+pub(crate) fn fresh_survey(client: &Client) -> Result<Survey, Problem> {
+    let began = Instant::now();
+    let survey = Survey::take(client)?;
+    if began.elapsed() > AGE_MAX { survey.repeat(client) } else { Ok(survey) }
+}
+
+fn is_outside(survey: &Survey, url: &String) -> bool {
+    !survey.members().contains(url) && !survey.view.urls().any(|known| known == url)
+}
+
+/// The members, and the other processes that have responded.
+fn rows(survey: &Survey) -> Vec<Row<'_>> {
+    let mut urls = survey.members();
+    urls.extend(survey.reports().map(|(_, report)| &report.url).filter(|url| is_outside(survey, url)));
+    urls.into_iter().map(|url| Row::new(survey, url)).collect()
+}
+
+pub(crate) fn run(client: &Client, out: &Output) -> Result<(), Problem> {
+    let survey = fresh_survey(client)?;
+    let view = &survey.view;
+    let rows = rows(&survey);
+    let Assessment { summary, problems, notes } = Assessment::of(client, &survey);
     let known = (!view.is_old()).then_some(view);
     let mut json = json!({
         "name": view.name, "cluster": view.cluster, "protocol": view.cluster_protocol,
         "leader": view.leader, "term": known.map(|it| it.term), "committed": known.map(|it| it.committed),
         "app_version": view.cluster_app_version, "app_version_held": view.app_version_held,
-        "can_lose_voter": can_lose_voter.is_ok(), "members": rows, "problems": problems, "notes": notes,
+        "can_lose_voter": wait::can_lose_voter(&survey).is_ok(), "members": rows, "problems": problems, "notes": notes,
     });
-    if let Some(shards) = &shards {
+    if let Some(shards) = ShardHealth::of(&survey) {
         json["shards"] = shards.json();
     }
-    let balanced = view.spread().map(|_| wait::balanced(&survey));
-    if let Some(balanced) = &balanced {
-        json["balanced"] = balanced.is_ok().into();
+    if view.spread().is_some() {
+        json["balanced"] = wait::balanced(&survey).is_ok().into();
     }
-    let can_lose_zone = findings.can_lose_zone();
-    if let Some(can_lose_zone) = &can_lose_zone {
+    if let Some(can_lose_zone) = Findings::of(&survey).can_lose_zone() {
         json["can_lose_zone"] = can_lose_zone.is_ok().into();
     }
 
@@ -112,14 +145,7 @@ pub(crate) fn run(client: &Client, out: &Output) -> Result<(), Problem> {
         "CERT EXPIRES",
     ];
     let mut lines = table(headings, &Vec::from_iter(rows.iter().map(Row::cells)));
-    let group = if shards.is_some() { "root group: " } else { "" };
-    let position = known.map(|it| format!(", {group}term {}, committed {}", it.term, it.committed));
-    let mut summary = vec![String::new(), cluster_of(view) + &position.unwrap_or_default()];
-    summary.extend(app_version::summary(&survey));
-    summary.extend(shards.as_ref().map(ShardHealth::summary));
-    summary.extend(balanced.map(|balanced| verdict("balanced", balanced)));
-    summary.push(verdict("can lose a voter", can_lose_voter));
-    summary.extend(can_lose_zone.map(|result| verdict("can lose a zone", result)));
+    lines.push(String::new());
     lines.extend(summary.iter().chain(&problems).chain(&notes).map(escape));
     out.result(&json, &lines)?;
     if problems.is_empty() {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::mpsc;
-use std::thread;
+use std::thread::{self, ScopedJoinHandle};
 
 use raftring_member::MEMBERS_MAX;
 use raftring_member::status_report::Report;
@@ -99,6 +99,25 @@ impl Survey {
             Some(Err(problem)) => problem.clone(),
             Some(Ok(other)) => Exit::Unreachable.because(format!("the member {} responds there", other.url)),
             None => Exit::Unreachable.because("it was not asked"),
+        })
+    }
+
+    /// Calls `ask` for all members that have responded at the same time, with their addresses and reports. Returns the results by
+    /// the members' URLs.
+    pub(crate) fn ask_each<T: Send>(
+        &self,
+        ask: impl Fn(&str, &Report) -> Result<T, Problem> + Sync,
+    ) -> BTreeMap<String, Result<T, Problem>> {
+        let ask = &ask;
+        thread::scope(|scope| {
+            let begin = |url: &String| {
+                let (address, report) = self.find(url)?;
+                let thread = thread::Builder::new().spawn_scoped(scope, move || ask(address, report));
+                thread.map_err(|error| Exit::Failed.because(error).at("a thread"))
+            };
+            let threads = Vec::from_iter(self.members().into_iter().map(|url| (url.clone(), begin(url))));
+            let join = |thread: ScopedJoinHandle<'_, _>| thread.join().expect("no question panics");
+            threads.into_iter().map(|(url, thread)| (url, thread.and_then(join))).collect()
         })
     }
 

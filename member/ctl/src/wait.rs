@@ -8,16 +8,14 @@ use serde_json::json;
 use crate::cli::Conditions;
 use crate::client::Client;
 use crate::exit::{Exit, Problem};
-use crate::output::{Output, note};
+use crate::output::{NOTE_INTERVAL, Output, note};
+use crate::pace::Pace;
 use crate::shard_health::{ShardHealth, moves_left, short_list};
 use crate::spread::require_spread;
 use crate::survey::Survey;
 
 /// The pause between two rounds of questions.
 pub(crate) const PAUSE: Duration = Duration::from_millis(100);
-
-/// The time between two lines about the obstacle.
-pub(crate) const NOTE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The highest `Config::election_timeout`.
 const ELECTION_TIMEOUT_MAX: Duration = Duration::from_secs(30);
@@ -30,13 +28,15 @@ pub(crate) fn run(
     skips_failed: bool,
 ) -> Result<(), Problem> {
     let (began, mut noted) = (Instant::now(), Instant::now());
+    let mut pace = Pace::default();
     loop {
-        let problem =
-            match Survey::take(client).and_then(|survey| hold(client, survey, conditions, skips_failed)) {
-                Ok(survey) => return report(out, &survey, conditions),
-                Err(problem) if matches!(problem.exit, Exit::Unhealthy | Exit::Unreachable) => problem,
-                Err(problem) => return Err(problem),
-            };
+        let survey = Survey::take(client);
+        let estimate = pace.estimate(survey.as_ref().ok().and_then(|it| it.view.spread()), Instant::now());
+        let problem = match survey.and_then(|survey| hold(client, survey, conditions, skips_failed)) {
+            Ok(survey) => return report(out, &survey, conditions),
+            Err(problem) if matches!(problem.exit, Exit::Unhealthy | Exit::Unreachable) => problem,
+            Err(problem) => return Err(problem),
+        };
         if began.elapsed() >= timeout {
             let problem = Exit::Unhealthy.because(problem.message);
             let lack = match conditions {
@@ -47,7 +47,7 @@ pub(crate) fn run(
             return Err(problem.at(format!("after {timeout:?} the cluster {lack}")));
         }
         if noted.elapsed() >= NOTE_INTERVAL {
-            note(&format!("waiting: {}", problem.message));
+            note(&format!("waiting: {}{estimate}", problem.message));
             noted = Instant::now();
         }
         thread::sleep(PAUSE);

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::{fmt, io};
 
 use raftring::Transport;
+use raftring::metrics::CallKind;
 
 use super::arena;
 use super::check::{CheckCall, Checked, DigestCall};
@@ -75,13 +76,13 @@ impl<S: StateMachine> Member<S> {
     /// that is not answered yet, even one that began earlier at this member. `read` runs on the thread of the state machine, so
     /// writes wait for it.
     pub fn read<R: Send + 'static>(&self, read: impl FnOnce(&S) -> R + Send + 'static) -> Pending<R> {
-        self.ask(|reply| Input::Read(Reader::State(answering(reply, read))))
+        self.ask(Some(CallKind::Read), |reply| Input::Read(Reader::State(answering(reply, read))))
     }
 
     /// Reads this member's state without asking any other member, so it also works without a majority. The state has the writes
     /// that this member has answered since it started, but **may lack any others**, however old.
     pub fn read_stale<R: Send + 'static>(&self, read: impl FnOnce(&S) -> R + Send + 'static) -> Pending<R> {
-        self.ask(|reply| Input::StaleRead(answering(reply, read)))
+        self.ask(Some(CallKind::Read), |reply| Input::StaleRead(answering(reply, read)))
     }
 
     /// Creates a client for [`Member::write_once`].
@@ -159,7 +160,7 @@ impl<S: StateMachine> Member<S> {
     /// # Ok(()) }
     /// ```
     pub fn backup(&self) -> Pending<Backup> {
-        self.ask(|reply| Input::Read(Reader::Backup(reply)))
+        self.ask(None, |reply| Input::Read(Reader::Backup(reply)))
     }
 
     /// Lets one member with an empty data directory join at this URL, in a cluster with [`Config::require_allow`].
@@ -294,8 +295,8 @@ impl<S: StateMachine> Member<S> {
     }
 
     /// Begins a call that changes nothing.
-    fn ask<T>(&self, input: impl FnOnce(Reply<T>) -> Input<S>) -> Pending<T> {
-        self.0.call(0, Refusal::Ended.into(), input)
+    fn ask<T>(&self, kind: Option<CallKind>, input: impl FnOnce(Reply<T>) -> Input<S>) -> Pending<T> {
+        self.0.call_as(kind, 0, Refusal::Ended.into(), input)
     }
 
     fn propose<T>(
@@ -307,8 +308,9 @@ impl<S: StateMachine> Member<S> {
         match command.data.len() {
             bytes if bytes > WRITE_BYTES_MAX => refused(Refusal::TooLarge),
             bytes => {
+                let kind = (command.kind() != Kind::NewClient).then_some(CallKind::Write);
                 let input = |reply| Input::Command(command, term, caller(reply));
-                self.0.call(bytes, Error::Unknown, input)
+                self.0.call_as(kind, bytes, Error::Unknown, input)
             }
         }
     }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use std::{fmt, io};
 
 use raftring::Transport;
+use raftring::metrics::CallKind;
 
 use super::admin::Admin;
 use super::arena;
@@ -21,7 +22,7 @@ use crate::machine::shard_of;
 use crate::pending::Reply;
 use crate::shards::calls::application::ShardCalls;
 use crate::shards::control::edits::{Edit, Suspension};
-use crate::shards::table::Root;
+use crate::shards::root_state::Root;
 use crate::system::shards::running::{OpenStates, RunningShards, States};
 use crate::system::start_control::StartControl;
 use crate::wire::relay::RelayedCall;
@@ -314,6 +315,13 @@ impl<S: Sharded> Shards<S> {
         self.root().status()
     }
 
+    /// Waits, without a timeout, until the members, the version of the application, or the leader or the term of the root group
+    /// differ from those in `seen`, and returns the status then. The health of the shards does not count: for their leaders use
+    /// [`Shard::leading`] and [`Shard::deposed`]. [`Member::changed`] has the details.
+    pub fn changed(&self, seen: &Status) -> Pending<Status> {
+        self.root().changed(seen)
+    }
+
     /// Returns the transport: for its metrics, to reload certificates, and to inject faults in tests. Do not change its peers or
     /// its groups, which the member manages.
     pub fn transport(&self) -> &Transport {
@@ -536,8 +544,8 @@ impl<S: Sharded> Shard<S> {
         self.shards.0.calls.sender().call(self.number, body, is_query, term)
     }
 
-    fn ask<T>(&self, input: impl FnOnce(Reply<T>) -> Input<S>) -> Pending<T> {
-        self.shards.0.calls.sender().ask(self.number, input)
+    fn ask<T>(&self, kind: Option<CallKind>, input: impl FnOnce(Reply<T>) -> Input<S>) -> Pending<T> {
+        self.shards.0.calls.sender().ask(self.number, kind, input)
     }
 }
 
@@ -550,13 +558,13 @@ impl<S: Sharded> Replica<S> {
     /// call. The call needs a majority of the shard's replicas. The shard's writes at this member wait while `read` runs. If
     /// `read` panics, the call is refused with [`Refusal::Panicked`].
     pub fn read<R: Send + 'static>(&self, read: impl FnOnce(&S) -> R + Send + 'static) -> Pending<R> {
-        self.0.ask(|reply| Input::Read(Reader::State(answering(reply, read))))
+        self.0.ask(Some(CallKind::Read), |reply| Input::Read(Reader::State(answering(reply, read))))
     }
 
     /// Reads the replica's state without asking any other member, so it also works without a majority. The state **may lack any
     /// writes**, however old, and even those that this member has relayed and answered.
     pub fn read_stale<R: Send + 'static>(&self, read: impl FnOnce(&S) -> R + Send + 'static) -> Pending<R> {
-        self.0.ask(|reply| Input::StaleRead(answering(reply, read)))
+        self.0.ask(Some(CallKind::Read), |reply| Input::StaleRead(answering(reply, read)))
     }
 
     /// Takes a snapshot with all writes to this shard that any member has answered before this call, and returns it as a backup.
@@ -578,7 +586,7 @@ impl<S: Sharded> Replica<S> {
     /// # Ok(()) }
     /// ```
     pub fn backup(&self) -> Pending<Backup> {
-        self.0.ask(|reply| Input::Read(Reader::Backup(reply)))
+        self.0.ask(None, |reply| Input::Read(Reader::Backup(reply)))
     }
 }
 

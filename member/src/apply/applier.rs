@@ -25,6 +25,7 @@ use crate::pending::Reply;
 use crate::rules::Rule;
 use crate::snapshot::checkpoint::{Checkpoint, SnapshotHead};
 use crate::snapshot::snapshot_file;
+use crate::stopwatch::Activity;
 use crate::wire::command::{Command, Kind, SUBMIT_NUMBERS, is_check};
 use crate::wire::pack::{self, PackedWrite};
 use crate::wire::version::check_app_version;
@@ -115,6 +116,8 @@ pub(crate) struct Applier<S: StateMachine> {
     /// The position of the last `Work::Advance`, or of the last restored checkpoint. `progress` follows once the batch is
     /// applied.
     reached: Position,
+    /// What the stopwatch of `progress` is timing.
+    activity: Activity,
     logger: slog::Logger,
 }
 
@@ -152,6 +155,7 @@ impl<S: StateMachine> Applier<S> {
             digest_jobs: Vec::new(),
             buffers: Vec::new(),
             reached: Position { index, ..Position::default() },
+            activity: Activity::Other,
             logger,
         }
     }
@@ -240,9 +244,17 @@ impl<S: StateMachine> Applier<S> {
                     self.digest_jobs.drain(..).for_each(|job| done(Outcome::Digest(Box::new(job))));
                 }
                 Work::Advance(position) => self.advance(position),
-                Work::Read(read) => read(Ok(&self.state)),
-                Work::Checkpoint(request) => done(self.checkpoint(*request, dir)?),
+                Work::Read(read) => {
+                    self.switch_to(Activity::Reading);
+                    self.progress.stopwatch.count_read();
+                    read(Ok(&self.state));
+                }
+                Work::Checkpoint(request) => {
+                    self.switch_to(Activity::Other);
+                    done(self.checkpoint(*request, dir)?);
+                }
                 Work::Restore(checkpoint) => {
+                    self.switch_to(Activity::Other);
                     self = self.restore(dir, *checkpoint)?;
                     done(Outcome::Report(Report::Restored));
                 }
@@ -250,7 +262,15 @@ impl<S: StateMachine> Applier<S> {
             }
         }
         self.apply_batch()?;
+        self.switch_to(Activity::Other);
         Ok(self)
+    }
+
+    fn switch_to(&mut self, activity: Activity) {
+        if activity != self.activity {
+            self.activity = activity;
+            self.progress.stopwatch.switch(activity);
+        }
     }
 
     fn advance(&mut self, position: Position) {
@@ -390,6 +410,8 @@ impl<S: StateMachine> Applier<S> {
     /// Applies the batch, and publishes the progress.
     fn apply_batch(&mut self) -> Result<(), Failure> {
         if let Some(last) = self.batch.last().map(|last| last.index) {
+            self.switch_to(Activity::Applying);
+            self.progress.stopwatch.count_writes(self.batch.len());
             let mut answered = 0;
             catching(|| self.answer_batch(&mut answered)).map_err(|failure| {
                 let Failure::Panicked(text) = failure else { return failure };

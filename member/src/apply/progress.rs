@@ -10,6 +10,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use super::checks::Checks;
 use crate::snapshot::checkpoint::Checkpoint;
+use crate::stopwatch::StateStopwatch;
 use crate::wal::record::StoredEntry;
 use crate::wire::command::Command;
 
@@ -57,6 +58,7 @@ pub(crate) struct Progress {
     pub(crate) saving: Arc<Saving>,
     pub(super) unrestored: Arc<AtomicU64>,
     pub(crate) checks: Checks,
+    pub(crate) stopwatch: StateStopwatch,
     /// The node sets these two values, for the callers and for the queries.
     app_version: AtomicU32,
     query_time: AtomicU64,

@@ -17,6 +17,7 @@ mod disk_probes;
 mod election_order;
 pub(crate) mod expectation;
 mod health;
+pub(crate) mod history;
 mod impairment;
 mod leadership;
 pub(crate) mod log;

@@ -18,6 +18,7 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
+use raftring::metrics::{CallKind, WorkMetrics};
 
 use crate::error::lock;
 use crate::pending::{Calls, Reply};
@@ -102,10 +103,10 @@ struct Attempt {
 }
 
 impl Submitter {
-    pub(crate) fn new(timeout: Duration, has_shards: bool) -> Arc<Self> {
+    pub(crate) fn new(timeout: Duration, has_shards: bool, metrics: &Arc<WorkMetrics>) -> Arc<Self> {
         let clients_max = if has_shards { CLIENTS_PER_SHARD_MAX } else { CLIENTS_WITHOUT_SHARDS_MAX };
         Arc::new(Self {
-            calls: Arc::default(),
+            calls: Calls::with_metrics(metrics),
             time_max: timeout * TIMEOUTS_MAX,
             clients_max,
             state: Mutex::default(),
@@ -118,7 +119,7 @@ impl Submitter {
         shard: u16,
         data: Bytes,
     ) -> Pending<Vec<u8>> {
-        let (reply, pending) = self.calls.begin(data.len(), Error::Unknown);
+        let (reply, pending) = self.calls.begin_as(Some(CallKind::Submit), data.len(), Error::Unknown);
         if let Some(reply) = reply {
             let mut state = lock(&self.state);
             let deadline = state.now + self.time_max;

@@ -116,6 +116,8 @@ pub(crate) struct View {
     pub(crate) has_failed_snapshot: bool,
     /// The bytes of the applied entries that the last checkpoint lacks.
     pub(crate) unsaved_bytes: u64,
+    /// The bytes of the entries that wait for the state machine.
+    pub(crate) unapplied_bytes: u64,
     /// [`is_shard_full`](super::health::is_shard_full).
     pub(crate) is_shard_full: bool,
     pub(crate) catch_up: CatchUp,

@@ -25,6 +25,7 @@
 //! | [`router`] | has the queues of all threads |
 //! | [`registry`] | has what the threads share |
 //! | [`root_group`] | is the way to this member's node in the root group |
+//! | [`root_state`] | is the root group's state machine |
 //! | [`start`] | starts a member |
 //!
 //! The header of `table` follows a replica move, that of `relay` a relayed write, and that of `logs` the recycling of the journal.
@@ -38,6 +39,7 @@ mod released_0_4;
 #[cfg(test)]
 mod released_0_5;
 pub(crate) mod root_group;
+pub(crate) mod root_state;
 pub(crate) mod router;
 pub(crate) mod start;
 pub(crate) mod storage;

@@ -14,6 +14,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use raftring::metrics::WorkMetrics;
+
 use crate::error::lock;
 use crate::group::delay::{DelayMeter, SharedMeter};
 use crate::group::view::View;
@@ -34,6 +36,7 @@ pub(crate) struct ReplicaRegistry {
     volume_bytes: u64,
     log_bytes: AtomicU64,
     meter: SharedMeter,
+    work: Arc<WorkMetrics>,
     journal_hangs: AtomicBool,
     /// For each shard, the time for its queries minus the time since this member's start, in microseconds. It is 0 while
     /// that time is not known.
@@ -147,7 +150,7 @@ impl ReplicaInfo {
     }
 
     /// Estimates the size of the next snapshot. A state in a database takes no snapshot until another member needs one.
-    pub(super) fn state_bytes(&self) -> u64 {
+    pub(crate) fn state_bytes(&self) -> u64 {
         self.view().map_or(0, |view| view.snapshot_bytes).max(self.file_bytes)
     }
 
@@ -166,6 +169,7 @@ impl ReplicaRegistry {
             volume_bytes,
             log_bytes: 0.into(),
             meter: DelayMeter::shared(config.tick()),
+            work: Arc::default(),
             journal_hangs: false.into(),
             clock_offsets: (0..config.shards).map(|_| 0.into()).collect(),
             drained_shards: 0.into(),
@@ -262,6 +266,10 @@ impl ReplicaRegistry {
 
     pub(crate) const fn meter(&self) -> &SharedMeter {
         &self.meter
+    }
+
+    pub(crate) const fn work(&self) -> &Arc<WorkMetrics> {
+        &self.work
     }
 
     /// The size of the journal and the own logs, as last measured.

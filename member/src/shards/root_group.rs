@@ -1,6 +1,6 @@
 //! How the calls and the supervisor reach the root group.
 
-use super::table::Root;
+use super::root_state::Root;
 use crate::group::ports::Input;
 use crate::group::view::View;
 use crate::pending::Reply;

@@ -10,7 +10,8 @@ use bytes::Bytes;
 use raftring::raftpb::Message;
 
 use super::registry::ReplicaRegistry;
-use super::table::{Root, Table};
+use super::root_state::Root;
+use super::table::Table;
 use crate::error::lock;
 use crate::group::view::View;
 use crate::shards::calls::relay_server::Incoming;

@@ -138,7 +138,11 @@ impl StartWait {
             self.deadline = now + SHARD_WAIT_MAX.max(config.election_timeout * SHARD_WAIT_ELECTIONS_MIN);
         }
         let unplaced = router.health().unplaced;
-        let reason = || format!("{count} of its replicas have not started, or do not vote yet");
+        let progress = match self.most_received >> 20 {
+            0 => String::new(),
+            mebibytes => format!(" ({mebibytes} MiB of snapshots are received or read so far)"),
+        };
+        let reason = || format!("{count} of its replicas have not started, or do not vote yet{progress}");
         if now < self.deadline {
             return Ok(Awaited::Replicas(unplaced.unwrap_or_else(reason)));
         }

@@ -3,10 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use raftring::metrics::{ListedMember, MemberStorage, ShardCounts, SpreadCounts};
+use raftring::metrics::{ListedMember, MemberStorage, ShardCounts, SpreadCounts, WorkLevels};
 use raftring::{MemberId, SnapshotHandle, Transport};
 
+use super::load::Load;
 use super::shared::Shared;
+use crate::error::lock;
 use crate::group::obstacle::MoveObstacle;
 use crate::group::view::{ShardHealth, View};
 use crate::{Problem, StateMachine};
@@ -17,6 +19,9 @@ const LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// A problem that returns within this time is not logged again.
 const PROBLEM_MEMORY: Duration = Duration::from_secs(60);
 
+/// The shards are summed up after this many ticks, because that visits every replica.
+const SUM_TICKS: u32 = 5;
+
 #[derive(Default)]
 pub(super) struct Meter {
     /// The snapshots that are being sent.
@@ -25,18 +30,24 @@ pub(super) struct Meter {
     next_line: Duration,
     /// When each problem was last seen.
     problems: BTreeMap<Problem, Duration>,
+    /// The last sum of the shards, and when the next one is due.
+    shard_load: Load,
+    next_sum: Duration,
 }
 
 impl Meter {
     pub(super) fn report<S: StateMachine>(&mut self, transport: &Transport, view: &View, shared: &Shared<S>) {
         self.transfers.retain(|transfer| transfer.outcome().is_none());
+        let load = self.load(view, shared);
+        shared.work.report(levels_of(&load, shared));
         let mut storage = MemberStorage::default();
         storage.log_bytes = view.log_bytes;
         storage.unsent_bytes = self.transfers.iter().map(|it| it.size().saturating_sub(it.sent())).sum();
-        storage.unrestored_bytes = shared.progress.unrestored_bytes();
+        storage.unsent_bytes += load.unsent_bytes;
+        storage.unrestored_bytes = load.unrestored_bytes;
         transport.metrics().member.report_storage(storage);
         transport.metrics().member.report_can_lose_voter(view.can_lose_voter);
-        transport.metrics().member.report_members(list_members(view));
+        transport.metrics().member.report_members(list_members(view, &load));
         if let Some(health) = &view.shards {
             transport.metrics().member.report_shards(counts_of(health));
         }
@@ -62,6 +73,22 @@ impl Meter {
         }
     }
 
+    /// The state machine of a root group is not the application's, so only its backlog counts.
+    fn load<S: StateMachine>(&mut self, view: &View, shared: &Shared<S>) -> Load {
+        let mut load = match &shared.shard_hooks {
+            Some(hooks) => {
+                if view.time >= self.next_sum {
+                    self.next_sum = view.time + view.tick * SUM_TICKS;
+                    self.shard_load = hooks.load();
+                }
+                self.shard_load.clone()
+            }
+            None => Load { done: shared.progress.stopwatch.work_done(), ..Load::default() },
+        };
+        load.add_backlog(view);
+        load
+    }
+
     fn log_new_problems(&mut self, view: &View, logger: &slog::Logger) {
         self.problems.retain(|_, seen_at| view.time < *seen_at + PROBLEM_MEMORY);
         for problem in &view.problems {
@@ -70,6 +97,17 @@ impl Meter {
             }
         }
     }
+}
+
+fn levels_of<S: StateMachine>(load: &Load, shared: &Shared<S>) -> WorkLevels {
+    let mut levels = WorkLevels::default();
+    levels.applied_writes = load.done.writes;
+    levels.apply_time = load.done.apply_time;
+    levels.read_time = load.done.read_time;
+    levels.unapplied_entries = load.unapplied_entries;
+    levels.unapplied_bytes = load.unapplied_bytes;
+    levels.delays = lock(&shared.meter).parts();
+    levels
 }
 
 fn counts_of(health: &ShardHealth) -> ShardCounts {
@@ -94,7 +132,7 @@ fn spread_counts_of(health: &ShardHealth) -> SpreadCounts {
     counts
 }
 
-fn list_members(view: &View) -> Vec<ListedMember> {
+fn list_members(view: &View, load: &Load) -> Vec<ListedMember> {
     let members = view.membership.members.iter().map(|(id, member)| {
         let mut listed = ListedMember::default();
         listed.id = MemberId(*id);
@@ -104,8 +142,8 @@ fn list_members(view: &View) -> Vec<ListedMember> {
             (false, false) => "learner",
             (false, true) => "replica",
         };
-        listed.lag =
-            view.peers.iter().find(|peer| peer.url == member.url && peer.is_lag_known).map(|peer| peer.lag);
+        let peer = view.peers.iter().find(|peer| peer.url == member.url && peer.is_lag_known);
+        listed.lag = peer.map(|peer| peer.lag).max(load.lags.get(id).copied());
         listed
     });
     members.collect()

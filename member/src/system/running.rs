@@ -8,6 +8,7 @@ use std::time::Instant;
 use std::{io, mem};
 
 use bytes::Bytes;
+use raftring::metrics::{CallKind, WorkMetrics};
 use raftring::raft_rs::Inbox;
 use raftring::{Cores, CoresConfig, Routes, Transport};
 
@@ -28,6 +29,8 @@ use crate::cluster::open::{self, Start};
 use crate::error::{catching, lock};
 use crate::group::blocking_driver::BlockingDriver;
 use crate::group::delay::DelayMeter;
+use crate::group::history::SharedHistory;
+use crate::group::history::observer::Observer;
 use crate::group::node::Node;
 use crate::group::ports::{Input, Ports};
 use crate::group::reads::Reader;
@@ -138,8 +141,13 @@ impl<S: StateMachine> Running<S> {
         routes: Arc<dyn OperatorRoutes<S>>,
         shard_hooks: Option<Arc<dyn ShardHooks>>,
     ) -> Result<Self, Failure> {
+        let work = shard_hooks.as_ref().map_or_else(Arc::default, |hooks| hooks.work());
+        let calls = Calls::with_metrics(&work);
         let shared = Arc::new(Shared {
-            submitter: Submitter::new(config.timeout, false),
+            submitter: Submitter::new(config.timeout, false, &work),
+            work,
+            history: shard_hooks.as_ref().map_or_else(Arc::default, |hooks| hooks.history()),
+            observer: Mutex::new(Observer::new(config.election_timeout)),
             meter: shard_hooks
                 .as_ref()
                 .map_or_else(|| DelayMeter::shared(config.tick()), |hooks| hooks.meter()),
@@ -172,7 +180,7 @@ impl<S: StateMachine> Running<S> {
         let running_transport = network.transport.clone().stop_on_drop();
         let mut owner = Self {
             shared,
-            calls: Arc::default(),
+            calls,
             waits: Arc::default(),
             is_stop_announced: Arc::default(),
             transport: network.transport.clone(),
@@ -214,7 +222,18 @@ impl<S: StateMachine> Running<S> {
         if_dropped: Error,
         input: impl FnOnce(Reply<T>) -> Input<S>,
     ) -> Pending<T> {
-        self.enqueue(self.calls.begin(bytes, if_dropped), input)
+        self.call_as(None, bytes, if_dropped, input)
+    }
+
+    /// Like `call`. Only the calls of the application have a kind.
+    pub(crate) fn call_as<T>(
+        &self,
+        kind: Option<CallKind>,
+        bytes: usize,
+        if_dropped: Error,
+        input: impl FnOnce(Reply<T>) -> Input<S>,
+    ) -> Pending<T> {
+        self.enqueue(self.calls.begin_as(kind, bytes, if_dropped), input)
     }
 
     /// Counts a call whose answer no caller awaits. Returns `None` if it is refused.
@@ -255,6 +274,19 @@ impl<S: StateMachine> Running<S> {
 
     pub(crate) fn progress(&self) -> &Arc<Progress> {
         &self.shared.progress
+    }
+
+    pub(crate) fn work(&self) -> &WorkMetrics {
+        &self.shared.work
+    }
+
+    pub(crate) fn history(&self) -> &SharedHistory {
+        &self.shared.history
+    }
+
+    /// Adds the call of an operator to the history.
+    pub(crate) fn note_call(&self, origin: &str, call: &str) {
+        lock(&self.shared.observer).note_call(origin, call, wall_clock());
     }
 
     /// The application's index of the last write that is applied.

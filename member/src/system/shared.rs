@@ -8,14 +8,18 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use futures_channel::oneshot;
+use raftring::metrics::WorkMetrics;
 use raftring::raft_rs::Inbox;
 use raftring::{MemberId, Responder, Routes, Transport};
 
 use super::host::IS_OF_MEMBER;
+use super::load::Load;
 use super::status_waits::StatusWaits;
 use crate::apply::progress::Progress;
 use crate::error::{catching, lock};
 use crate::group::delay::SharedMeter;
+use crate::group::history::SharedHistory;
+use crate::group::history::observer::Observer;
 use crate::group::ports::Input;
 use crate::group::shared_reads::SharedReads;
 use crate::group::submitter::Submitter;
@@ -30,6 +34,14 @@ pub(crate) trait ShardHooks: Send + Sync {
     fn report_refused(&self, member: MemberId);
     /// The meter that the root group shares with the shards.
     fn meter(&self) -> SharedMeter;
+    fn work(&self) -> Arc<WorkMetrics>;
+
+    /// The history that the root group's state machine keeps.
+    fn history(&self) -> SharedHistory;
+
+    /// Sums up the replicas of all shards at this member.
+    fn load(&self) -> Load;
+
     /// Lets a view of the root group speak for the shards, too.
     fn amend(&self, view: &mut View);
 }
@@ -52,6 +64,9 @@ pub(super) struct Shared<S: StateMachine> {
     pub(super) submitter: Arc<Submitter>,
     pub(super) progress: Arc<Progress>,
     pub(super) meter: SharedMeter,
+    pub(super) work: Arc<WorkMetrics>,
+    pub(super) history: SharedHistory,
+    pub(super) observer: Mutex<Observer>,
     /// The message about the first received snapshot that did not fit on the disk.
     pub(super) no_room: OnceLock<String>,
     /// The raft thread does not read the inbox any more.

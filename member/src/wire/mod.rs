@@ -7,6 +7,7 @@ pub(crate) mod echo;
 pub(crate) mod entry;
 pub(crate) mod health;
 pub(crate) mod hello;
+pub(crate) mod history;
 pub(crate) mod ids;
 pub(crate) mod membership;
 pub(crate) mod pack;

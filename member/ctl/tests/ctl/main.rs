@@ -2,9 +2,14 @@
 
 mod access;
 mod application;
+mod dashboard;
 mod faults;
 mod fixtures;
+mod history;
+mod insight;
 mod offline;
+mod page;
+mod read_only;
 mod readme;
 mod recover_shards;
 mod released;

@@ -1,14 +1,16 @@
 //! Members with shards in this process, whose state machines can fail or wait.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::io::{self, BufRead, Write};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
+use std::time::Duration;
+use std::{fs, thread};
 
+use raftring_member::raftring::Transport;
 use raftring_member::{Config, Entry, Layout, Sharded, Shards, StateMachine};
 use raftring_testkit::{Process, wait_for};
 use serde_json::Value;
@@ -23,6 +25,7 @@ pub(crate) struct Faults {
     pub(crate) has_broken_digest: AtomicBool,
     pub(crate) refuses_snapshots: AtomicBool,
     pub(crate) holds_snapshots: AtomicBool,
+    pub(crate) holds_queries: AtomicBool,
     /// The snapshots that have begun.
     pub(crate) snapshots: AtomicUsize,
 }
@@ -34,7 +37,8 @@ impl StateMachine for Part {
     type Answer = Vec<u8>;
 
     fn apply(&mut self, write: Entry<'_>) -> Vec<u8> {
-        assert!(write.data != b"poison" || !self.1.panics.load(SeqCst), "a bad write");
+        let is_poison = write.data.starts_with(b"poison") && self.1.panics.load(SeqCst);
+        assert!(!is_poison, "a bad write{}", String::from_utf8_lossy(&write.data["poison".len()..]));
         self.0.extend(write.data);
         self.0.extend(self.1.adds_noise.load(SeqCst).then_some(b'~'));
         Vec::new()
@@ -61,8 +65,9 @@ impl StateMachine for Part {
 }
 
 impl Sharded for Part {
-    fn query(&self, _: &[u8]) -> Vec<u8> {
-        self.0.clone()
+    fn query(&self, query: &[u8]) -> Vec<u8> {
+        wait_for("the query may go on", || (!self.1.holds_queries.load(SeqCst)).then_some(()));
+        if query == b"nothing" { Vec::new() } else { self.0.clone() }
     }
 
     /// The whole state is one key.
@@ -122,6 +127,36 @@ pub(crate) fn start_with(
         .into_iter()
         .map(|(start, faults)| Running { shards: start.wait().expect("it starts"), faults })
         .collect()
+}
+
+/// Runs `body` while another thread repeats `step`.
+pub(crate) fn under_load<T>(step: impl Fn() + Sync, body: impl FnOnce() -> T) -> T {
+    struct EndsLoad<'a>(&'a AtomicBool);
+    impl Drop for EndsLoad<'_> {
+        fn drop(&mut self) {
+            self.0.store(true, SeqCst);
+        }
+    }
+    let has_ended = AtomicBool::new(false);
+    thread::scope(|scope| {
+        let _ends_load = EndsLoad(&has_ended);
+        scope.spawn(|| {
+            while !has_ended.load(SeqCst) {
+                step();
+                thread::sleep(Duration::from_millis(10));
+            }
+        });
+        body()
+    })
+}
+
+/// The sum of this member's samples of a metric whose labels contain `labels`.
+pub(crate) fn metric(transport: &Transport, name: &str, labels: &str) -> f64 {
+    let text = transport.metrics_text();
+    let samples = text
+        .lines()
+        .filter(|line| line.starts_with(&format!("raftring_member_{name}{{")) && line.contains(labels));
+    samples.filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok()).sum()
 }
 
 #[track_caller]

@@ -37,6 +37,7 @@ impl Access {
 
     pub(super) fn check(&self, request: &Request, vocabulary: Vocabulary) -> Result<(), Answer> {
         match self {
+            _ if request.is_read_only => Err(rejection(403, "the certificate is read-only")),
             Self::Certificate => Ok(()),
             Self::Token(token) if is_bearer_of(token, request.header("Authorization")) => Ok(()),
             Self::Token(_) => {

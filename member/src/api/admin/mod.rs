@@ -3,19 +3,23 @@
 //! The routes are served on an I/O thread, so they must not block: `operations` starts a thread for each call of the member.
 
 mod access;
+pub(crate) mod detail;
 mod operation;
 mod operations;
 mod probes;
 mod report;
+mod settings;
+pub(super) mod shard_detail;
 pub(crate) mod status_report;
 
 use std::sync::{Arc, Mutex};
 
 use raftring::metrics::TEXT_CONTENT_TYPE;
 use raftring::{Answer, Reply, Request, Routes};
-use serde_json::json;
+use serde::Serialize;
 
 use self::access::Access;
+use self::operation::rejection;
 pub(super) use self::operations::ShardOperations;
 use self::operations::{Callee, Operations};
 use self::report::Reporter;
@@ -50,7 +54,7 @@ impl<S: StateMachine> Admin<S> {
             progress: Mutex::new(Some(Arc::clone(&control.progress))),
             member: Mutex::default(),
             shards: Mutex::default(),
-            operations: Operations::new(incarnation, config.logger.clone()),
+            operations: Operations::new(incarnation),
         })
     }
 
@@ -79,14 +83,23 @@ impl<S: StateMachine> Routes for Admin<S> {
         let member = lock(&self.member).clone();
         let progress = lock(&self.progress).as_ref().map(|progress| lock(progress).clone());
         let answer = match (&*request.path, request.path.strip_prefix("/operations/")) {
-            ("/status" | "/metrics" | "/livez" | "/readyz", _)
+            ("/status" | "/events" | "/metrics" | "/livez" | "/readyz", _)
                 if !matches!(&*request.method, "GET" | "HEAD") =>
             {
                 Answer::method_not_allowed("GET")
             }
             ("/status", _) => {
-                Answer::json(json!(self.reporter.status(member.as_ref(), progress)).to_string())
+                let shards = lock(&self.shards).clone();
+                let mut status = self.reporter.status(member.as_ref(), shards.as_deref(), progress);
+                if request.query == "detail" {
+                    status.detail = Some(self.reporter.detail(member.as_ref(), shards.as_deref()));
+                }
+                json_answer(&status)
             }
+            ("/events", _) => match request.query.strip_prefix("after=").map_or(Ok(0), str::parse) {
+                Ok(after) => json_answer(&self.reporter.events(member.as_ref(), after)),
+                Err(_) => rejection(400, "give the number of an event in `after`"),
+            },
             ("/livez", _) => probes::liveness(),
             ("/readyz", _) => probes::readiness(member.as_ref(), progress),
             ("/metrics", _) => {
@@ -105,4 +118,8 @@ impl<S: StateMachine> Routes for Admin<S> {
         };
         reply.answer(answer);
     }
+}
+
+fn json_answer(value: &impl Serialize) -> Answer {
+    Answer::json(serde_json::to_string(value).expect("its keys are strings"))
 }

@@ -13,6 +13,7 @@ use std::time::Duration;
 use raftring::{Answer, Reply, Request};
 use serde_json::{Value, json};
 
+use super::detail::Detail;
 use super::operation::{self, Ask, Question, Underway, rejection};
 use crate::api::check::Checked;
 use crate::api::member::refused;
@@ -40,6 +41,9 @@ const USED_IDS_MAX: usize = 1024;
 
 const ID_BYTES_MAX: usize = 64;
 
+/// The history has this many characters of the name of a user or of a certificate.
+const NAME_CHARS_MAX: usize = 64;
+
 /// The size limit of an order, which has at most two lists of members' URLs.
 const ORDER_BYTES_MAX: usize = 64 << 10;
 
@@ -55,6 +59,10 @@ pub(in crate::api) trait ShardOperations: Send + Sync {
     fn rebuild(&self, shard: u16, url: &str, source: Option<&str>) -> Pending<()>;
     fn choose(&self, shard: u16, url: &str) -> Pending<()>;
     fn checked(&self, shard: u16) -> Box<dyn Checked>;
+    /// The part of the detail that is about shards.
+    fn detail(&self) -> Detail;
+    /// About how many bytes this number of moves have still to send.
+    fn unsent_bytes(&self, moves_left: usize) -> u64;
 }
 
 /// A member that has started.
@@ -142,12 +150,11 @@ pub(super) struct Operations {
     used_ids: Mutex<UsedIds>,
     /// A random id that differs at each start of the member. The JSON calls it `start`.
     incarnation: String,
-    logger: slog::Logger,
 }
 
 impl Operations {
-    pub(super) fn new(incarnation: String, logger: slog::Logger) -> Self {
-        Self { open: Mutex::default(), used_ids: Mutex::default(), incarnation, logger }
+    pub(super) fn new(incarnation: String) -> Self {
+        Self { open: Mutex::default(), used_ids: Mutex::default(), incarnation }
     }
 
     pub(super) fn close_all(&self) {
@@ -248,14 +255,13 @@ impl Operations {
         let thread = Arc::new(());
         let alive = Arc::clone(&thread);
         let own_call = call.clone();
-        let logger = self.logger.clone();
-        let from = request.from;
+        let member = callee.member.clone();
         spawn("raft-operation", move || {
-            slog::info!(logger, "an operator at {} calls {:?}", from, own_call);
             operation::run(own_call.begin(callee), &asked, IDLE_MAX);
             drop(alive);
         })
         .map_err(|failure| unavailable(&failure.to_string()))?;
+        member.0.note_call(&origin_of(request, &order), &call.command());
         used_ids.insert(id, &call);
         let replaced = open.insert(id.to_owned(), OpenOperation { call, questions: Some(questions), thread });
         assert!(replaced.is_none(), "an id has at most one open operation");
@@ -303,6 +309,34 @@ impl Call {
             "mark-equal" | "mark-trusted" => check(CheckStep::Mark { is_different: false, index }),
             _ => return None,
         })
+    }
+
+    /// The command of `raftring-ctl` that makes this call. Commands that call each shard are named without the shard.
+    fn command(&self) -> String {
+        match self {
+            Self::Remove(url) => format!("remove {url}"),
+            Self::CancelRemoval(url) => format!("cancel-removal {url}"),
+            Self::Allow(url) => format!("allow {url}"),
+            Self::TransferLeadership(url) => format!("transfer-leadership {url}"),
+            Self::Move(old, new) => format!("move {old} {new}"),
+            Self::SuspendMoves(Duration::ZERO) => "resume-moves".to_owned(),
+            Self::SuspendMoves(time) => format!("suspend-moves {time:?}"),
+            Self::DeclareLost(urls, _) => format!("recover-shard --lost {}", urls.join(",")),
+            Self::RecoverShard(shard, urls, _) if urls.is_empty() => format!("recover-shard {shard}"),
+            Self::RecoverShard(shard, urls, _) => {
+                format!("recover-shard {shard} --lost-replica {}", urls.join(","))
+            }
+            Self::Backup(_) => "backup".to_owned(),
+            Self::Snapshot(_) => "snapshot".to_owned(),
+            Self::RebuildReplica(shard, url, None) => format!("rebuild-replica {url} {shard}"),
+            Self::RebuildReplica(shard, url, Some(from)) => {
+                format!("rebuild-replica {url} {shard} --from {from}")
+            }
+            Self::ChooseReplica(shard, url) => format!("choose-replica {url} {shard}"),
+            Self::HoldAppVersion(true) => "hold-version".to_owned(),
+            Self::HoldAppVersion(false) => "release-version".to_owned(),
+            Self::Check(..) => "check".to_owned(),
+        }
     }
 
     /// Fails with the reason if the cluster does not have this call. `shards` is its number of shards, if it has any.
@@ -410,6 +444,19 @@ impl CheckStep {
                 Underway::Change(group.judge(verdict))
             }
         }
+    }
+}
+
+/// Says who has sent an order. The address and the certificate are facts, but the user is only what the client claims.
+fn origin_of(request: &Request, order: &Value) -> String {
+    let short = |name: &str| String::from_iter(name.chars().take(NAME_CHARS_MAX));
+    let user = order["user"]
+        .as_str()
+        .map_or_else(|| "an operator".to_owned(), |user| format!("user {:?}", short(user)));
+    let address = request.from.ip().to_canonical();
+    match &request.common_name {
+        Some(name) => format!("{user} at {address}, with the certificate {:?},", short(name)),
+        None => format!("{user} at {address}"),
     }
 }
 

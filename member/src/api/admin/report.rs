@@ -1,19 +1,27 @@
-//! The responses to `GET /status` and `GET /metrics`.
+//! The responses to `GET /status`, `GET /events` and `GET /metrics`.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use bytes::Bytes;
 use raftring::Transport;
-use raftring::metrics::{self, Families};
+use raftring::metrics::{self, CallOutcome, Families, WorkMetrics};
 use serde_json::json;
 
+use super::detail::{Detail, Events, ToldEvent};
+use super::operations::ShardOperations;
+use super::settings;
 use super::status_report::{Finding, Move, Peer, Report, Shards, Spread};
 use crate::error::lock;
 use crate::group::problem::Details;
+use crate::wire::history::Event;
 use crate::{Config, Member, MoveObstacle, Problem, ShardHealth, StartProgress, StateMachine, Status};
 
-/// Metrics are collected at most once in this time, so that no client can keep the I/O thread busy with them.
+/// The most events in one response.
+const EVENTS_MAX: usize = 512;
+
+/// Metrics and details are collected at most once in this time, so that no client can keep the I/O thread busy with them.
 const COLLECT_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(super) struct Reporter {
@@ -21,6 +29,10 @@ pub(super) struct Reporter {
     blank: Report,
     /// The metrics that were collected last.
     collected: Mutex<Option<Arc<Collected>>>,
+    settings: BTreeMap<String, String>,
+    began: Instant,
+    /// The detail that was collected last.
+    detail: Mutex<Option<Detail>>,
 }
 
 struct Collected {
@@ -49,24 +61,64 @@ impl Reporter {
             election_timeout_ms: config.election_timeout.as_millis() as u64,
             leader_priority: Some(config.leader_priority),
             state: "starting".to_owned(),
+            last_event: Some(0),
             shards: (config.shards > 0).then(|| describe_shards(&health)),
             ..Report::default()
         };
-        Self { blank, collected: Mutex::default() }
+        Self {
+            blank,
+            collected: Mutex::default(),
+            settings: settings::describe(config),
+            began: Instant::now(),
+            detail: Mutex::default(),
+        }
     }
 
     /// `progress` is `None` once the start has succeeded.
     pub(super) fn status<S: StateMachine>(
         &self,
         member: Option<&Member<S>>,
+        shards: Option<&dyn ShardOperations>,
         progress: Option<StartProgress>,
     ) -> Report {
         let mut status = member.map_or_else(|| self.blank.clone(), |member| self.describe(member));
+        if let Some((spread, shards)) = status.shards.as_mut().and_then(|it| it.spread.as_mut()).zip(shards) {
+            spread.bytes_left = Some(shards.unsent_bytes(spread.moves_left));
+        }
         if let Some(progress) = progress {
             status.state = "starting".to_owned();
             status.waits_for = Some(progress.to_string());
         }
         status
+    }
+
+    pub(super) fn detail<S: StateMachine>(
+        &self,
+        member: Option<&Member<S>>,
+        shards: Option<&dyn ShardOperations>,
+    ) -> Detail {
+        let uptime_ms = self.began.elapsed().as_millis() as u64;
+        let mut last = lock(&self.detail);
+        last.take_if(|last| uptime_ms >= last.uptime_ms + COLLECT_INTERVAL.as_millis() as u64);
+        let collect = || {
+            let mut detail = shards.map(ShardOperations::detail).unwrap_or_default();
+            if let Some(member) = member {
+                add_work(&mut detail, member.0.work());
+            }
+            Detail { uptime_ms, settings: self.settings.clone(), ..detail }
+        };
+        last.get_or_insert_with(collect).clone()
+    }
+
+    pub(super) fn events<S: StateMachine>(&self, member: Option<&Member<S>>, after: u64) -> Events {
+        let events = member.map(|member| lock(member.0.history()).after(after, EVENTS_MAX));
+        let tell = |event: Event| ToldEvent {
+            number: event.number,
+            time_ms: event.time / 1_000,
+            kind: event.kind().name().to_owned(),
+            text: event.text,
+        };
+        Events { start: self.blank.start.clone(), events: events.into_iter().flatten().map(tell).collect() }
     }
 
     pub(super) fn metrics(&self, transport: &Transport) -> Bytes {
@@ -117,6 +169,7 @@ impl Reporter {
             snapshot_bytes: gauge("raftring_member_snapshot_size_bytes"),
             certificate_expiry: gauge("raftring_tls_expiry_timestamp_seconds"),
             shards: status.shards.as_ref().map(describe_shards).or(blank.shards),
+            last_event: Some(lock(member.0.history()).last_number()),
             ..blank
         }
     }
@@ -128,6 +181,17 @@ impl Reporter {
             let families = transport.families();
             Arc::new(Collected { time: Instant::now(), text: families.to_text().into(), families })
         }))
+    }
+}
+
+fn add_work(detail: &mut Detail, work: &WorkMetrics) {
+    detail.failed_calls = work.calls(CallOutcome::Refused) + work.calls(CallOutcome::Unknown);
+    detail.calls = work.calls(CallOutcome::Ok) + detail.failed_calls;
+    let (timed_calls, seconds) = work.timed_calls();
+    detail.timed_calls = timed_calls;
+    detail.call_micros = (seconds * 1e6) as u64;
+    for (part, delay) in work.levels().delays {
+        detail.delay_micros.insert(part.to_owned(), delay.as_micros() as u64);
     }
 }
 
@@ -155,6 +219,7 @@ fn describe_spread(health: &ShardHealth) -> Spread {
         local: health.local.clone(),
         moving: health.moving.clone(),
         moves_left: health.moves_left,
+        bytes_left: None,
         obstacle: health.obstacle.map(describe_obstacle),
         absent: health.absent.clone(),
         suspended_until: until.map(|time| time.as_secs()),

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use super::detail::Detail;
 pub use crate::group::problem::Severity;
 
 /// The kinds of problems that are only risks in release 0.5.0, which sends no severity. This list never changes.
@@ -71,6 +72,11 @@ pub struct Report {
     /// With shards, the fields about the leader, the term and the indexes are those of the root group.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub shards: Option<Shards>,
+    /// The number of the last event in this member's history. Release 0.5.0 keeps none.
+    pub last_event: Option<u64>,
+    /// This is sent only on request, and not by release 0.5.0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub detail: Option<Detail>,
     /// The members that an earlier release lists, without their roles.
     #[serde(skip)]
     pub others: Vec<String>,
@@ -106,6 +112,8 @@ pub struct Spread {
     pub local: Vec<u16>,
     pub moving: Vec<u16>,
     pub moves_left: usize,
+    /// About how many bytes those moves have still to send. Release 0.5.0 does not say.
+    pub bytes_left: Option<u64>,
     pub obstacle: Option<Finding>,
     pub absent: Vec<String>,
     /// The end of the suspension, in seconds since 1970.

@@ -4,13 +4,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{Replica, Shard, Shards};
-use crate::api::admin::ShardOperations;
+use crate::api::admin::detail::Detail;
+use crate::api::admin::{ShardOperations, shard_detail};
 use crate::api::check::{CheckCall, Checked, DigestCall};
 use crate::apply::checks::Verdict;
 use crate::apply::progress::Progress;
 use crate::shards::control::edits::Edit;
 use crate::shards::control::evidence::OperatorProbe;
 use crate::shards::control::verdicts::Judgment;
+use crate::shards::health::move_bytes;
 use crate::wire::command::{CHECK_CLIENT, CHECK_DATA};
 use crate::{Backup, ClientId, Pending, RecoveredShard, Sharded};
 
@@ -75,5 +77,14 @@ impl<S: Sharded> ShardOperations for Shards<S> {
 
     fn checked(&self, shard: u16) -> Box<dyn Checked> {
         Box::new(self.shard(shard))
+    }
+
+    fn detail(&self) -> Detail {
+        shard_detail::describe(self.0.router(), &self.0.root.view().membership)
+    }
+
+    fn unsent_bytes(&self, moves_left: usize) -> u64 {
+        let router = self.0.router();
+        move_bytes::unsent_bytes(&router.table(), &router.health().reports, moves_left)
     }
 }

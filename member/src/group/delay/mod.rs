@@ -188,6 +188,14 @@ impl DelayMeter {
         }
     }
 
+    /// The parts of this member's delay, each with the name that the metrics give it.
+    pub(crate) fn parts(&self) -> Vec<(&'static str, Duration)> {
+        let Waits { pauses, syncs, turns, applies, echoes } = self.measured_waits(|it| it.high);
+        [("network", echoes), ("disk", syncs), ("cpu", pauses.max(turns)), ("state_machine", applies)]
+            .map(|(name, micros)| (name, Duration::from_micros(micros.into())))
+            .into()
+    }
+
     /// The waits by which a member is named as slow.
     pub(crate) fn usual_waits(&self) -> Waits {
         self.waits(|it| it.usual)
@@ -212,7 +220,7 @@ impl DelayMeter {
     }
 
     /// For how long an echo to this member has been awaited.
-    pub(super) fn silence_of(&self, member: u64) -> Duration {
+    pub(crate) fn silence_of(&self, member: u64) -> Duration {
         self.links.silence_of(member, self.now)
     }
 

@@ -49,6 +49,7 @@ impl<S: StateMachine> Node<S> {
         let raft = &state.raft.raft;
         let log = &raft.raft_log;
         let checkpoints = self.snapshots.checkpoints();
+        let footprint = checkpoints.footprint(state);
         let is_state_hung = self.state_watch.hangs(state);
         // The coordinator of a member with shards finds its slow members and broken links.
         let mut problems = if self.has_shards {
@@ -77,7 +78,8 @@ impl<S: StateMachine> Node<S> {
             ready_voters: self.leadership.successors().ready_voters(state),
             is_settled: self.placement.is_settled(state),
             has_failed_snapshot: checkpoints.has_failed(),
-            unsaved_bytes: checkpoints.footprint(state).logged,
+            unsaved_bytes: footprint.logged,
+            unapplied_bytes: footprint.unapplied,
             is_shard_full: self.full_ticks > 0,
             catch_up: catch_up::describe(state),
             is_state_hung,

@@ -37,7 +37,7 @@ struct Fixture {
 
 impl Fixture {
     fn new() -> Self {
-        Self { submitter: Submitter::new(TIMEOUT, true), target: Arc::default() }
+        Self { submitter: Submitter::new(TIMEOUT, true, &Arc::default()), target: Arc::default() }
     }
 
     fn submit(&self) -> Pending<Vec<u8>> {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use raftring::metrics::CallKind;
 
 use super::parked_writes::{ParkedWrites, Ticket};
 use super::relay::ShardCall;
@@ -15,7 +16,7 @@ use crate::rules::Rule;
 use crate::shards::root_group::RootGroup;
 use crate::shards::router::Router;
 use crate::shards::worker::traffic::ShardEvent;
-use crate::wire::command::{Command, Kind};
+use crate::wire::command::{Command, Kind, SUBMIT_NUMBERS};
 use crate::wire::relay::RelayedCall;
 use crate::{ClientId, Error, Pending, Refusal, Sharded};
 
@@ -67,8 +68,13 @@ impl<S: Sharded> CallSender<S> {
     }
 
     /// Begins a call that changes nothing, for the replica at this member.
-    pub(crate) fn ask<T>(&self, shard: u16, input: impl FnOnce(Reply<T>) -> Input<S>) -> Pending<T> {
-        let call = self.by_shard[usize::from(shard)].begin(0, Refusal::Ended.into());
+    pub(crate) fn ask<T>(
+        &self,
+        shard: u16,
+        kind: Option<CallKind>,
+        input: impl FnOnce(Reply<T>) -> Input<S>,
+    ) -> Pending<T> {
+        let call = self.by_shard[usize::from(shard)].begin_as(kind, 0, Refusal::Ended.into());
         self.begin(call, |reply| self.router.push(shard, ShardEvent::Input(input(reply))))
     }
 
@@ -87,7 +93,10 @@ impl<S: Sharded> CallSender<S> {
             body.app_version = self.root.app_version();
         }
         let if_dropped = if is_query { Refusal::Ended.into() } else { Error::Unknown };
-        let call = self.by_shard[usize::from(shard)].begin(body.data.len(), if_dropped);
+        // The submitter counts its write once, for all attempts.
+        let is_attempt = SUBMIT_NUMBERS.contains(&body.number);
+        let kind = if is_query { Some(CallKind::Read) } else { (!is_attempt).then_some(CallKind::Write) };
+        let call = self.by_shard[usize::from(shard)].begin_as(kind, body.data.len(), if_dropped);
         let unknown_client = body.client.filter(|client| *client > self.root.applied());
         self.begin(call, |reply| {
             let call = ShardCall::new(body, is_query, term, reply);

@@ -11,6 +11,7 @@
 //! | [`impaired_members`], [`silence`] | find the members that get no replicas, and those that lose theirs |
 //! | [`lagging_members`] | finds the members that keep shards under-replicated for long |
 //! | [`move_progress`] | finds the replica moves that make no progress |
+//! | [`move_bytes`] | estimates the bytes that the moves have left, when an operator asks |
 //! | [`cluster_clock`] | finds the time on which the members agree, and the wrong clocks |
 //! | [`zones`] | finds out whether the cluster would survive the loss of a zone |
 //! | [`readiness`] | finds out whether this member's replicas are ready |
@@ -22,6 +23,7 @@ pub(crate) mod impaired_members;
 pub(crate) mod lagging_members;
 pub(crate) mod links;
 pub(crate) mod member_reports;
+pub(crate) mod move_bytes;
 pub(crate) mod move_progress;
 pub(crate) mod readiness;
 pub(crate) mod reporter;

@@ -163,7 +163,7 @@ mod tests {
     fn times(shard: u32, received: impl Fn(u64) -> u64) -> [Option<u64>; 2] {
         let mut row = Row::default();
         row.add(MemberId(1));
-        row.joining = Some(Joining { id: row.add(MemberId(2)), replaces: None });
+        row.joining = Some(Joining { id: row.add(MemberId(2)), ..Joining::default() });
         let table = Table { shards: vec![row], ..Table::default() };
         let leader = MemberReport { led: vec![LeaderReport::default()], ..MemberReport::default() };
         let mut tracker = MoveTracker::default();

@@ -7,7 +7,7 @@
 //! # A replica move
 //!
 //! The root group's leader runs the [`planner`](crate::shards::control::planner) at each tick of its
-//! [`coordinator`](crate::shards::control::coordinator), and proposes the result. Every member applies it in [`Root`], and
+//! [`coordinator`](crate::shards::control::coordinator), and proposes the result. Every member applies it in [`Root`](super::root_state::Root), and
 //! passes [`Table::target`] to its nodes. A move from member A to B takes three tables:
 //!
 //! 1. **Joining.** The planner's `begin_move` adds a replica at B to [`Row::replicas`], and names it in [`Row::joining`].
@@ -31,11 +31,10 @@
 //! The replica of a member that is gone is retired at once, before its successor joins. Otherwise it would raise the majority that
 //! the shard needs, and the loss of the successor would cost that majority.
 
+pub(crate) mod moves;
 pub(super) mod stored;
 
 use std::collections::BTreeMap;
-use std::io::{self, BufRead, Write};
-use std::sync::Arc;
 
 use crate::apply::checks::Verdict;
 use crate::cluster::open::FIRST;
@@ -47,7 +46,6 @@ use crate::wire::hello::Identity;
 use crate::wire::ids::{MemberId, ReplicaId};
 use crate::wire::membership::{Membership, replica_context};
 use crate::wire::version::PROTOCOL_OF_PACKS;
-use crate::{Entry, StateMachine};
 
 /// A row remembers this many recoveries. Older ones are merged, so the replicas that they retired may be set aside needlessly.
 const RECOVERIES_MAX: usize = 8;
@@ -148,6 +146,8 @@ pub(crate) struct Joining {
     pub(crate) id: ReplicaId,
     /// The replica that is retired when the new one votes, or `None` if the shard has too few replicas.
     pub(crate) replaces: Option<ReplicaId>,
+    /// True if that replica leaves a disk that is filling. Only the history needs this.
+    pub(crate) is_evacuation: bool,
 }
 
 /// A replica and its place.
@@ -182,6 +182,12 @@ impl Row {
     /// The member that is getting the new replica.
     pub(crate) fn joining_home(&self) -> Option<MemberId> {
         self.replicas.last().filter(|_| self.joining.is_some()).map(|replica| replica.home)
+    }
+
+    /// The member whose replica the new one replaces.
+    pub(crate) fn replaced_home(&self) -> Option<MemberId> {
+        let replaced = self.joining?.replaces?;
+        self.listed().find(|replica| replica.id == replaced).map(|replica| replica.home)
     }
 
     pub(crate) fn is_at(&self, member: MemberId) -> bool {
@@ -440,45 +446,6 @@ impl Table {
         let snapshot = SnapshotMeta { index: FIRST, term: FIRST, membership };
         let head = SnapshotHead { index: FIRST, ..SnapshotHead::default() };
         Some(MemberBase { identity, checkpoint: Checkpoint { snapshot, head, file_bytes: None } })
-    }
-}
-
-/// The state machine of the root group.
-pub(crate) struct Root {
-    table: Arc<Table>,
-    /// The callback that gets each new table.
-    report: Box<dyn Fn(Arc<Table>) + Send>,
-}
-
-impl Root {
-    pub(crate) fn new(table: Table, report: impl Fn(Arc<Table>) + Send + 'static) -> Self {
-        Self { table: Arc::new(table), report: Box::new(report) }
-    }
-
-    fn set(&mut self, table: Table) {
-        self.table = Arc::new(table);
-        (self.report)(Arc::clone(&self.table));
-    }
-}
-
-impl StateMachine for Root {
-    type Answer = ();
-
-    fn apply(&mut self, write: Entry<'_>) {
-        if let Some(table) = self.table.after_write(write.data) {
-            self.set(table);
-        }
-    }
-
-    fn save(&self, to: &mut dyn Write) -> io::Result<()> {
-        to.write_all(&self.table.encode())
-    }
-
-    fn restore(mut self, from: &mut dyn BufRead) -> io::Result<Self> {
-        let mut bytes = Vec::new();
-        from.read_to_end(&mut bytes)?;
-        self.set(Table::decode(&bytes)?);
-        Ok(self)
     }
 }
 

@@ -84,6 +84,8 @@ pub(crate) struct Joining {
     pub(crate) id: u64,
     #[prost(uint64, optional, tag = "2")]
     pub(crate) replaces: Option<u64>,
+    #[prost(bool, tag = "3")]
+    pub(crate) is_evacuation: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, prost::Message)]
@@ -220,13 +222,21 @@ impl From<super::RecoveryRecord> for RecoveryRecord {
 
 impl From<Joining> for super::Joining {
     fn from(joining: Joining) -> Self {
-        Self { id: ReplicaId(joining.id), replaces: joining.replaces.map(ReplicaId) }
+        Self {
+            id: ReplicaId(joining.id),
+            replaces: joining.replaces.map(ReplicaId),
+            is_evacuation: joining.is_evacuation,
+        }
     }
 }
 
 impl From<super::Joining> for Joining {
     fn from(joining: super::Joining) -> Self {
-        Self { id: joining.id.0, replaces: joining.replaces.map(|id| id.0) }
+        Self {
+            id: joining.id.0,
+            replaces: joining.replaces.map(|id| id.0),
+            is_evacuation: joining.is_evacuation,
+        }
     }
 }
 

@@ -80,7 +80,8 @@ fn changed(table: &Table, change: impl FnOnce(&mut Row)) -> Table {
 
 /// Begins to move replica 1 to member 40.
 fn begin_move(row: &mut Row) {
-    row.joining = Some(Joining { id: row.add(MemberId(40)), replaces: Some(ReplicaId(1)) });
+    row.joining =
+        Some(Joining { id: row.add(MemberId(40)), replaces: Some(ReplicaId(1)), is_evacuation: false });
 }
 
 fn target_ids(table: &Table) -> Vec<u64> {
@@ -168,7 +169,7 @@ fn a_change_that_breaks_an_invariant_panics() {
             "a replica's id is not below `next_id`",
         ),
         (
-            |row| row.joining = Some(Joining { id: ReplicaId(1), replaces: None }),
+            |row| row.joining = Some(Joining { id: ReplicaId(1), ..Joining::default() }),
             "the joining replica is not the last one",
         ),
         (|row| row.next_id = ReplicaId(4), "`next_id` goes back"),

@@ -170,8 +170,8 @@ impl World<'_> {
 
     /// The backup fails if the shards of this machine do not run.
     pub(super) fn back_up(&mut self, at: usize, shard: u16) -> Pending<Backup> {
-        let backup =
-            self.call_at(at, |calls| calls.sender().ask(shard, |reply| Input::Read(Reader::Backup(reply))));
+        let backup = self
+            .call_at(at, |calls| calls.sender().ask(shard, None, |reply| Input::Read(Reader::Backup(reply))));
         backup.unwrap_or_else(|| begin().1)
     }
 

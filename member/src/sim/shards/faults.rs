@@ -226,5 +226,5 @@ impl World<'_> {
 
 fn begin_move(row: &mut Row, rank: usize, home: u64) {
     let replaces = Some(row.replicas[rank % row.replicas.len()].id);
-    row.joining = Some(Joining { id: row.add(MemberId(home)), replaces });
+    row.joining = Some(Joining { id: row.add(MemberId(home)), replaces, is_evacuation: false });
 }

@@ -75,8 +75,8 @@ use super::{Broken, SimDir};
 use crate::apply::applier::StateView;
 use crate::disk::Dir as _;
 use crate::group::delay::SharedMeter;
+use crate::shards::root_state::Root;
 use crate::shards::storage::files::ROOT;
-use crate::shards::table::Root;
 use crate::wire::ids::{MemberId, ReplicaId};
 use crate::{Failure, ReplicaKey};
 

@@ -2,8 +2,8 @@
 
 use std::error::Error;
 use std::io::{self, Read};
-use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender};
+use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 use raft::eraftpb::Message;
@@ -12,6 +12,7 @@ use raftring::metrics::MemberMetrics;
 use raftring::raft_rs::{SaveThread, from_raft_rs};
 
 use super::appliers::Appliers;
+use super::totals::Totals;
 use crate::disk::{Dir as _, reserve};
 use crate::error::lock;
 use crate::group::ports::Input;
@@ -59,6 +60,7 @@ pub(super) struct LogThread<S: Sharded> {
     pub(super) router: Arc<Router<S>>,
     pub(super) appliers: Arc<Appliers<S>>,
     pub(super) backups: BackupFiles,
+    pub(super) totals: Arc<Mutex<Totals>>,
 }
 
 impl<S: Sharded> LogThread<S> {
@@ -103,7 +105,8 @@ impl<S: Sharded> LogThread<S> {
         let source = snapshots::source(dir.path().join(snapshot_file::name(index)), report_loss)?;
         let group = self.appliers.group(shard).ok_or("its replica has moved away")?;
         // The transport reports the outcome to the shard's mailbox.
-        drop(group.send_snapshot(from_raft_rs(message)?, source));
+        let transfer = group.send_snapshot(from_raft_rs(message)?, source);
+        lock(&self.totals).add_transfer(transfer);
         Ok(())
     }
 }

@@ -19,10 +19,10 @@ use crate::group::time::Now;
 use crate::shards::control::supervisor::{Supervisor, SupervisorPorts};
 use crate::shards::health::unreliable_links::LinkCounters;
 use crate::shards::health::witness::Connectivity;
+use crate::shards::root_state::Root;
 use crate::shards::router::Signal;
 use crate::shards::storage::disk_tasks::LogTask;
 use crate::shards::storage::files::Files;
-use crate::shards::table::Root;
 use crate::system::backup_files::BackupFiles;
 use crate::system::directory::Directory;
 use crate::system::host::spawn;
@@ -94,6 +94,7 @@ impl<S: Sharded> MainThread<S> {
             router: Arc::clone(&router),
             appliers: Arc::clone(&self.appliers),
             backups: BackupFiles::default(),
+            totals: Arc::clone(&self.runtime.totals),
         };
         threads.push(spawn("raft-logs", move || router.check(catching(|| thread.run(logs, &queue))))?);
 

@@ -22,3 +22,4 @@ pub(crate) mod running;
 mod runtime;
 mod states;
 mod sweeper;
+mod totals;

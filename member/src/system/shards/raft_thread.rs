@@ -53,6 +53,7 @@ impl<S: Sharded> RaftThread<S> {
             dispatch(worker.outputs(), router, self)?;
 
             let took = runtime.elapsed() - now.elapsed;
+            self.transport.metrics().member.observe_round(took);
             slow_turns = if took > config.tick() { slow_turns + 1 } else { 0 };
             if slow_turns >= SLOW_TURNS_MAX && now.elapsed >= next_warning {
                 next_warning = now.elapsed + WARNING_INTERVAL;

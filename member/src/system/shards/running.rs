@@ -20,10 +20,12 @@ use crate::group::view::View;
 use crate::pending::{ANSWERS_FOR, Reply};
 use crate::shards::calls::application::ShardCalls;
 use crate::shards::root_group::RootGroup;
+use crate::shards::root_state::Root;
+use crate::shards::router::Router;
 use crate::shards::start::{Awaited, Opening, StartWait, keep_replicas_of_removed};
 use crate::shards::storage::files::{self, ROOT, root_config};
-use crate::shards::table::Root;
 use crate::shards::worker::traffic::WorkerInput;
+use crate::stderr::NOTICE;
 use crate::system::directory::Directory;
 use crate::system::host::spawn;
 use crate::system::memory::Budget;
@@ -38,6 +40,9 @@ const CPUS_PER_RAFT_THREAD: usize = 4;
 
 /// The interval at which a start checks its replicas.
 const POLL: Duration = Duration::from_millis(20);
+
+/// The time between two log lines about the replicas that a start waits for.
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A handle of a member with shards. The handle that owns the main thread stops the member when it is dropped.
 pub(crate) struct RunningShards<S: Sharded> {
@@ -71,7 +76,7 @@ impl<S: Sharded> RunningShards<S> {
         let root = Running::open(
             &dir.path().join(ROOT),
             root_config(&config),
-            |_| Ok(runtime.router.root_state()),
+            |_| Ok(runtime.router.root_state().with_history(Arc::clone(&runtime.history))),
             control,
             routes,
             Some(runtime.clone()),
@@ -117,6 +122,7 @@ impl<S: Sharded> RunningShards<S> {
     fn wait_for_replicas(&self, control: &StartControl, restored_bytes: &AtomicU64) -> Result<(), Failure> {
         let own = MemberId(self.root.identity().id);
         let mut wait = StartWait::default();
+        let mut next_line = self.runtime.elapsed() + LOG_INTERVAL;
         loop {
             control.check()?;
             if let Some(result) = lock(&self.end).result.clone() {
@@ -132,7 +138,14 @@ impl<S: Sharded> RunningShards<S> {
                 self.runtime.elapsed(),
             )? {
                 Awaited::Nothing => return Ok(()),
-                Awaited::Replicas(reason) => control.report(StartProgress::Joining(reason)),
+                Awaited::Replicas(reason) => {
+                    if self.runtime.elapsed() >= next_line {
+                        next_line = self.runtime.elapsed() + LOG_INTERVAL;
+                        let logger = &self.runtime.router.config().logger;
+                        slog::info!(logger, #NOTICE, "the member is starting: {}", reason);
+                    }
+                    control.report(StartProgress::Joining(reason));
+                }
                 Awaited::NodeHealth => {}
             }
             thread::sleep(POLL);
@@ -147,6 +160,10 @@ impl<S: Sharded> RunningShards<S> {
             end: Arc::clone(&self.end),
             thread: None,
         }
+    }
+
+    pub(crate) fn router(&self) -> &Router<S> {
+        &self.runtime.router
     }
 
     pub(crate) fn count(&self) -> u16 {

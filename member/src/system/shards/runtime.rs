@@ -1,21 +1,26 @@
 //! What the threads of a member with shards share: their queues and their clock. The transport fills the queues from here.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed, Ordering::SeqCst};
 use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use raftring::metrics::WorkMetrics;
 use raftring::raft_rs::Inbox;
 use raftring::{Message, Origin, Raft, Responder, SinkError, SnapshotSink, SnapshotStatus};
 
+use super::totals::Totals;
+use crate::error::lock;
 use crate::group::delay::SharedMeter;
+use crate::group::history::SharedHistory;
 use crate::group::time::Now;
 use crate::group::view::View;
 use crate::shards::registry::ReplicaRegistry;
 use crate::shards::router::{Inboxes, Respond, Router, Signal};
 use crate::shards::worker::traffic::{ShardEvent, WorkerInput};
 use crate::system::host::wall_clock;
+use crate::system::load::Load;
 use crate::system::shared::ShardHooks;
 use crate::system::snapshots::{CheckedSink, Sinks};
 use crate::wire::ids::{MemberId, ReplicaId};
@@ -30,6 +35,8 @@ pub(super) struct Runtime<S: Sharded> {
     /// The time of the nodes counts from here.
     began: Instant,
     is_aborted: AtomicBool,
+    pub(super) history: SharedHistory,
+    pub(super) totals: Arc<Mutex<Totals>>,
 }
 
 struct Queues<S: Sharded> {
@@ -87,7 +94,15 @@ impl<S: Sharded> Runtime<S> {
             |_| WorkerQueue { inbox: Arc::default(), queued_bytes: 0.into(), has_exited: false.into() };
         let queues = Arc::new(Queues { workers: (0..workers).map(queue).collect(), signals });
         let router = Router::new(config, volume_bytes, queues.clone());
-        (Arc::new(Self { router, queues, began: Instant::now(), is_aborted: false.into() }), receiver)
+        let runtime = Self {
+            router,
+            queues,
+            began: Instant::now(),
+            is_aborted: false.into(),
+            history: Arc::default(),
+            totals: Arc::default(),
+        };
+        (Arc::new(runtime), receiver)
     }
 
     pub(super) fn now(&self) -> Now {
@@ -146,6 +161,18 @@ impl<S: Sharded> ShardHooks for Runtime<S> {
 
     fn meter(&self) -> SharedMeter {
         Arc::clone(self.router.registry().meter())
+    }
+
+    fn work(&self) -> Arc<WorkMetrics> {
+        Arc::clone(self.router.registry().work())
+    }
+
+    fn history(&self) -> SharedHistory {
+        Arc::clone(&self.history)
+    }
+
+    fn load(&self) -> Load {
+        lock(&self.totals).load(self.router.registry())
     }
 
     fn amend(&self, view: &mut View) {

@@ -227,6 +227,11 @@ fn members_are_upgraded_and_one_is_rolled_back_without_losing_a_row() {
     kept.push(Kept::read(&mixed.cluster, 0, replaced));
     mixed.launch(0, &new);
     mixed.check(0, &new);
+    for (command, note) in [("shards", "reports no load"), ("events", "so the history lacks")] {
+        let output = mixed.cluster.ctl_command(&new.ctl, 0, command).output().expect("it starts");
+        let text = String::from_utf8([output.stdout, output.stderr].concat()).expect("UTF-8");
+        assert!(output.status.success() && text.contains(note), "{text}");
+    }
     for at in [1, 2] {
         mixed.increment(at);
         mixed.kill(at);

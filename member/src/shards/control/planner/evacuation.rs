@@ -7,7 +7,7 @@ use std::cmp::Reverse;
 use super::hosts::tie_breaker;
 use super::spread::{Planner, Room};
 use crate::rules::Rule;
-use crate::shards::table::{Placed, Row};
+use crate::shards::table::{Joining, Placed, Row};
 use crate::wire::ids::MemberId;
 
 /// The most replicas that leave a filling disk at a time. The space of each one shows only when it is deleted.
@@ -46,6 +46,7 @@ impl Planner<'_> {
                 && let Some(to) = self.roomy_host(row, shard, replica)
             {
                 self.begin_move(row, shard, Some(replica), to);
+                row.joining = row.joining.map(|joining| Joining { is_evacuation: true, ..joining });
                 begun += 1;
             }
         }

@@ -157,7 +157,7 @@ fn review_members(
 /// retires the new one instead.
 fn advance_move(table: &mut Table, shard: u16, Situation { reports, silent, stalled, .. }: &Situation<'_>) {
     let row = &mut table.shards[usize::from(shard)];
-    let Some(Joining { id, replaces }) = row.joining else { return };
+    let Some(Joining { id, replaces, .. }) = row.joining else { return };
     let Some(leader) = reports.leader_report(shard) else { return };
     let last = row.replicas.len() - 1;
     let home = row.replicas[last].home;
@@ -484,7 +484,8 @@ impl<'a> Planner<'a> {
         assert!(row.joining.is_none(), "shard {shard} begins a replica move during another one");
         assert!(!row.is_at(home), "shard {shard} gets a second replica at member {:x}", home.0);
         let id = row.add(home);
-        row.joining = Some(Joining { id, replaces: replaces.map(|replica| replica.id) });
+        row.joining =
+            Some(Joining { id, replaces: replaces.map(|replica| replica.id), is_evacuation: false });
         self.hosts.all[to].load += 1;
         if let Some(from) = replaces.and_then(|replica| self.hosts.find(replica.home)) {
             self.hosts.all[from].load -= 1;
