@@ -15,6 +15,9 @@ use crate::survey::Survey;
 /// The time between the two responses.
 const INTERVAL: Duration = Duration::from_secs(1);
 
+/// The parts of a delay. Each one lengthens the later ones: an echo also waits for the CPU.
+const PARTS: [&str; 4] = ["cpu", "disk", "state_machine", "network"];
+
 pub(crate) struct Activity {
     /// The members that have told their detail, by their URLs.
     pub(crate) members: BTreeMap<String, MemberActivity>,
@@ -143,16 +146,16 @@ fn compare(before: &Detail, after: Detail) -> MemberActivity {
     };
     let replicas = BTreeMap::from_iter(after.replicas.iter().filter_map(rates_of));
     let timed_calls = Some(rate(before.timed_calls, after.timed_calls)).filter(|calls| *calls > 0.0);
-    let longest =
-        after.delay_micros.iter().max_by_key(|(_, micros)| **micros).filter(|(_, micros)| **micros > 0);
+    let delay = after.delay_micros.values().copied().max().unwrap_or(0);
+    let explains_half = |part: &&str| after.delay_micros.get(*part).is_some_and(|micros| *micros > delay / 2);
     MemberActivity {
         calls_per_second: rate(before.calls, after.calls),
         failed_calls_per_second: rate(before.failed_calls, after.failed_calls),
         latency_ms: timed_calls.map(|calls| rate(before.call_micros, after.call_micros) / calls / 1e3),
         applying: replicas.values().fold(0.0, |sum, rates| sum + rates.applying),
         querying: replicas.values().fold(0.0, |sum, rates| sum + rates.querying),
-        delay_ms: longest.map_or(0.0, |(_, micros)| *micros as f64 / 1e3),
-        waits_for: longest.map(|(part, _)| part.clone()),
+        delay_ms: delay as f64 / 1e3,
+        waits_for: PARTS.into_iter().find(explains_half).map(str::to_owned),
         replicas,
         detail: after,
     }

@@ -114,7 +114,7 @@ fn page(facts: &Facts) -> Markup {
             body {
                 h1 { "Cluster " (survey.view.name) }
                 p.faint { (second(facts.time_ms)) ", by raftring-ctl " (env!("CARGO_PKG_VERSION")) }
-                (health(assessment))
+                (health(survey, assessment))
                 section #load {
                     h2 { "Load" }
                     (table(MEMBER_HEADINGS, activity.members.iter().map(member_cells)))
@@ -134,11 +134,13 @@ fn page(facts: &Facts) -> Markup {
     }
 }
 
-fn health(Assessment { summary, problems, notes }: &Assessment) -> Markup {
+fn health(survey: &Survey, Assessment { summary, problems, notes }: &Assessment) -> Markup {
+    let is_any_down = survey.members().into_iter().any(|url| survey.find(url).is_err());
     html! {
         section #health {
             @if problems.is_empty() { h2.good { "No problem" } } @else { h2.bad { "Problems" } }
             (list("problem", problems))
+            @if is_any_down { p { "Start each member that does not respond, or `remove` it if it is gone for good." } }
             (list("note", notes))
             (list("summary", summary))
         }
