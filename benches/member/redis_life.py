@@ -14,15 +14,15 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
 MIB = 1 << 20
 HOST = "127.0.59.11"
 SHARDS = 16
-VALUE = os.urandom(64 << 10)
 CONNECTIONS = 6
-PIPELINE = 4
+PIPELINE_BYTES = 256 << 10
+PIPELINE_MAX = 128
 WAIT = "--timeout=30m"
 
 
@@ -47,9 +47,10 @@ def allocated_mib(directory: Path) -> int:
 def exchange(member: int, requests: list[bytes]) -> list[bytes]:
     """Sends the requests in short pipelines, and returns the replies, which must be single lines."""
     replies: list[bytes] = []
+    length = max(1, min(PIPELINE_MAX, PIPELINE_BYTES // len(requests[0])))
     with socket.create_connection((HOST, 6380 + member)) as connection, connection.makefile("rb") as lines:
-        for start in range(0, len(requests), PIPELINE):
-            pipeline = requests[start : start + PIPELINE]
+        for start in range(0, len(requests), length):
+            pipeline = requests[start : start + length]
             connection.sendall(b"".join(pipeline))
             replies += [lines.readline().strip() for _ in pipeline]
     return replies
@@ -64,8 +65,19 @@ def for_each_key(keys: range, words: Callable[[bytes], list[bytes]], reply: byte
             raise SystemExit(f"wrong replies: {wrong}")
 
 
-def write(keys: range) -> None:
-    for_each_key(keys, lambda key: [b"SET", key, VALUE], b"+OK")
+def write(keys: range, value: bytes) -> None:
+    for_each_key(keys, lambda key: [b"SET", key, value], b"+OK")
+
+
+def leave_replies_unread() -> None:
+    """Twelve clients ask 200 times for a value of 1 MiB, and read nothing."""
+    exchange(1, [request(b"SET", b"large", bytes(MIB))])
+    with ExitStack() as connections:
+        for _ in range(12):
+            connection = connections.enter_context(socket.create_connection((HOST, 6381)))
+            connection.sendall(request(b"GET", b"large") * 200)
+        time.sleep(5)
+    exchange(1, [request(b"DEL", b"large")])
 
 
 class Cluster:
@@ -157,10 +169,12 @@ class Cluster:
         print(f"{name:28} {time.monotonic() - began:4.0f} s, {memory:4} MiB of memory, {disk:5} MiB of disk", flush=True)
 
 
-def operate(cluster: Cluster, keys: range) -> None:
+def operate(cluster: Cluster, keys: range, value: bytes) -> None:
     cluster.start_all()
     with cluster.step("load"):
-        write(keys)
+        write(keys, value)
+    with cluster.step("clients that do not read"):
+        leave_replies_unread()
     with cluster.step("restart after a kill"):
         cluster.kill(3, wipes=False)
         cluster.start(3)
@@ -170,7 +184,7 @@ def operate(cluster: Cluster, keys: range) -> None:
     with cluster.step("backup under writes"), ThreadPoolExecutor() as pool:
         backup = pool.submit(cluster.ctl, "backup", "backup")
         while not backup.done():
-            write(keys[:512])
+            write(keys[:512], value)
         backup.result()
     with cluster.step("add a member"):
         cluster.start(4)
@@ -209,13 +223,14 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("programs", type=Path, help="the directory with raftring-redis and raftring-ctl")
     parser.add_argument("mib", type=int, help="the size of all values")
+    parser.add_argument("--value-bytes", type=int, default=64 << 10, help="the size of one value")
     parser.add_argument("--limit", type=int, default=496, help="the memory limit of each member, in MiB")
     arguments = parser.parse_args()
-    keys = range(arguments.mib * MIB // len(VALUE))
+    keys = range(arguments.mib * MIB // arguments.value_bytes)
     with tempfile.TemporaryDirectory() as root:
         cluster = Cluster(arguments.programs.resolve(), Path(root), arguments.limit)
         try:
-            operate(cluster, keys)
+            operate(cluster, keys, os.urandom(arguments.value_bytes))
             restore(cluster, keys, SHARDS)
             restore(cluster, keys, 4 * SHARDS)
             delete(cluster, keys)

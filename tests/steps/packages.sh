@@ -156,7 +156,8 @@ as_a_user() {
 step_packages() {
     step "packages" as_a_user check_packages
     step "the README's programs on the packages" as_a_user PROTOC=/nonexistent run_readme_programs package
-    ! has_protoc || step "the same with prost" as_a_user run_readme_programs package --no-default-features --features prost
+    [ "$all" = 1 ] && has_protoc || return 0
+    step "the same with prost" as_a_user run_readme_programs package --no-default-features --features prost
 }
 
 # These steps take the latest dependencies, so their result can change without a commit.

@@ -20,6 +20,7 @@ prepare() {
     export CARGO_NET_RETRY=${CARGO_NET_RETRY:-10}
     # Random cases are the same in every run. Another seed tries others.
     export PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-1}
+    export RAFTRING_SIM_BRIEF=${RAFTRING_SIM_BRIEF:-$((1 - all))}
     export RAFTRING_SKIPPED_FILE=$logs/skipped
 
     install_test_tools

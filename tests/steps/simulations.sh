@@ -1,22 +1,38 @@
 # Steps that explore many runs without real I/O: the simulators, and the loom models.
 
-# simulate <what> <variable=value> <test_with's arguments...>: only what the simulators spend their time in is optimised, and
-# assertions stay on.
+# optimising <packages...>: prints cargo's arguments for that. Assertions stay on.
+optimising() {
+    printf -- '--config=profile.dev.package.%s.opt-level=2\n' "$@"
+}
+
+# simulate <what> <variable=value> <test_with's arguments...>: only what the simulators spend their time in is optimised.
 simulate() {
-    local package optimised=()
-    for package in raftring-member raftring raft raft-proto; do
-        optimised+=(--config "profile.dev.package.$package.opt-level=2")
-    done
-    step "$1" with "$2" RUSTC_WORKSPACE_WRAPPER= RUST_TEST_THREADS="$(nproc)" \
-        test_with "${optimised[@]}" "${@:3}"
+    local optimised
+    mapfile -t optimised < <(optimising raftring raft raft-proto)
+    step "$1" with "$2" RUSTC_WORKSPACE_WRAPPER= RUST_TEST_THREADS="$(nproc)" test_with "${optimised[@]}" "${@:3}"
+}
+
+# The member's tests depend on the member itself, for its features. `cargo rustc` leaves that second copy unoptimised.
+build_member_simulator() {
+    local optimised program
+    mapfile -t optimised < <(optimising raftring raft raft-proto)
+    program=$(RUSTC_WORKSPACE_WRAPPER='' cargo rustc --locked --package raftring-member --lib --profile test "${optimised[@]}" \
+        --message-format json-render-diagnostics -- -C opt-level=2 | sed -n 's/.*"executable":"\([^"]*\)".*/\1/p')
+    [ -n "$program" ] && cp --remove-destination "$program" "$target/member-simulator"
+}
+
+# simulate_members <what> <seeds in CI> <filters...>
+simulate_members() {
+    step "simulator of $1" with RAFTRING_SIM_SEEDS=$((all ? 2000 : $2)) \
+        env --chdir member "$target/member-simulator" --include-ignored "${@:3}"
 }
 
 step_member_simulator() {
-    local member=(--package raftring-member --lib -- --include-ignored)
-    simulate "simulator of members" RAFTRING_SIM_SEEDS=$((all ? 2000 : 500)) "${member[@]}" sim:: --skip sim::shards:: --skip ::late::
-    simulate "simulator of shards" RAFTRING_SIM_SEEDS=$((all ? 2000 : 100)) "${member[@]}" sim::shards:: --skip ::repairs:: --skip ::late::
-    simulate "simulator of repairs" RAFTRING_SIM_SEEDS=$((all ? 2000 : 40)) "${member[@]}" sim::shards::repairs::
-    simulate "simulator of late members" RAFTRING_SIM_SEEDS=$((all ? 2000 : 20)) "${member[@]}" ::late::
+    step "building the member's simulator" build_member_simulator || return
+    simulate_members members 200 sim:: --skip sim::shards:: --skip ::late::
+    simulate_members shards 40 sim::shards:: --skip ::repairs:: --skip ::late::
+    simulate_members repairs 40 sim::shards::repairs::
+    simulate_members "late members" 10 ::late::
 }
 
 step_simulations() {

@@ -17,6 +17,9 @@ const SEEDS_FOR_ALL_PARTS: usize = 40;
 /// A sweep stops after this many seeds have failed.
 const FAILURES_MAX: usize = 5;
 
+/// A prime number, so that a sample pairs each operation with other mishaps.
+const SAMPLE_STEP: usize = 11;
+
 /// The random run of one kind of member.
 pub(super) type Run = fn(u64, &mut Counts) -> Result<(), Broken>;
 
@@ -24,6 +27,27 @@ pub(crate) fn seeds() -> Range<u64> {
     let seeds = env::var("RAFTRING_SIM_SEEDS").unwrap_or_else(|_| "0..4".to_owned());
     let (first, end) = seeds.split_once("..").unwrap_or(("0", &seeds));
     first.parse().expect("a number")..end.parse().expect("a number")
+}
+
+/// A brief run plays each long case with one seed, and with all rules. It is what fits into CI.
+fn is_brief() -> bool {
+    env::var_os("RAFTRING_SIM_BRIEF").is_some_and(|value| value == "1")
+}
+
+/// The seeds of a long case.
+pub(super) fn first_seeds(count: u64) -> Range<u64> {
+    0..if is_brief() { 1 } else { count }
+}
+
+/// Gives each case of a long list its seed. A brief run takes a sample.
+pub(super) fn with_seeds<T>(cases: impl Iterator<Item = T>) -> impl Iterator<Item = (T, u64)> {
+    cases.zip(0..).step_by(if is_brief() { SAMPLE_STEP } else { 1 })
+}
+
+/// This checks a long case and not the product, so a brief run leaves it out.
+#[track_caller]
+pub(super) fn assert_is_noticed(rule: Rule, is_noticed: impl FnOnce() -> bool) {
+    assert!(is_brief() || is_noticed(), "{rule:?} is not noticed");
 }
 
 /// A panic, such as a failed assertion in a member, also breaks a run.
@@ -72,6 +96,9 @@ pub(super) fn assert_repeats(run: Run) {
 
 /// Each rule comes with a seed that notices it. After a change of the member or the simulator, later seeds are searched.
 pub(super) fn assert_rules_are_noticed(run: Run, rules: &[(Rule, u64)]) {
+    if is_brief() {
+        return;
+    }
     let mut unnoticed = Vec::new();
     for &(rule, first) in rules {
         let found = (first..first + SEARCHED_SEEDS).find_map(|seed| {

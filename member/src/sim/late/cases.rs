@@ -9,7 +9,7 @@ use crate::sim::Broken;
 use crate::sim::counts::Counts;
 use crate::sim::history::check;
 use crate::sim::network::Cut;
-use crate::sim::sweeps::without;
+use crate::sim::sweeps::{assert_is_noticed, without};
 use crate::sim::world::{FOR_EVER, MS, SECOND, World};
 
 /// These writes need about 700 kbit/s of a leader's uplink, and a fifth of that at a follower.
@@ -45,7 +45,7 @@ fn assert_needs<C: Subject>(
     case: impl Fn(&mut World<'_, C>, &mut Load, usize) -> Result<(), Broken>,
 ) {
     assert_eq!(run(build, &prepare, &case), Ok(()));
-    assert!(without(rule, || run(build, &prepare, &case)).is_err(), "{rule:?} is not noticed");
+    assert_is_noticed(rule, || without(rule, || run(build, &prepare, &case)).is_err());
 }
 
 fn prefer_first<C: Subject>(world: &mut World<'_, C>) {

@@ -14,7 +14,7 @@ use crate::sim::counts::Counts;
 use crate::sim::faults::End;
 use crate::sim::history::{Step, check};
 use crate::sim::process::volume_bytes;
-use crate::sim::sweeps::{without, without_panic};
+use crate::sim::sweeps::{assert_is_noticed, first_seeds, without, without_panic};
 use crate::sim::world::{FOR_EVER, MS, SECOND};
 use crate::wal::segments;
 use crate::wire::ids::MemberId;
@@ -44,21 +44,21 @@ pub(super) fn in_shape(
 
 #[track_caller]
 pub(super) fn assert_needs(rule: Rule, case: impl Fn(&mut World<'_>) -> Result<(), Broken>) {
-    for seed in 0..2 {
+    for seed in first_seeds(2) {
         assert_eq!(in_cluster(seed, &case), Ok(()));
-        assert!(without(rule, || in_cluster(seed, &case)).is_err(), "{rule:?} is not noticed");
+        assert_is_noticed(rule, || without(rule, || in_cluster(seed, &case)).is_err());
     }
 }
 
 /// Like [`assert_needs`], for a case in which the missing rule does harm only with some timings.
 #[track_caller]
 fn assert_may_need(rule: Rule, case: impl Fn(&mut World<'_>) -> Result<(), Broken>) {
-    for seed in 0..2 {
+    for seed in first_seeds(2) {
         assert_eq!(in_cluster(seed, &case), Ok(()));
     }
     let notices =
         |seed| without(rule, || in_cluster(seed, &case)).is_err() && in_cluster(seed, &case).is_ok();
-    assert!((0..SEARCHED_SEEDS).any(notices), "{rule:?} is not noticed");
+    assert_is_noticed(rule, || (0..SEARCHED_SEEDS).any(notices));
 }
 
 #[test]
@@ -298,7 +298,7 @@ fn a_state_machine_that_panics_at_all_members_stops_only_its_shard() {
 #[test]
 #[ignore = "long"]
 fn the_survivors_of_a_kill_share_its_shards_without_waiting_for_the_election_timeout() {
-    for seed in 0..20 {
+    for seed in first_seeds(20) {
         let case = |world: &mut World<'_>| {
             world.run_for(seed * 7 * MS)?;
             let killed_at = world.now;

@@ -7,6 +7,7 @@ use super::threads::Thread;
 use crate::sim::Broken;
 use crate::sim::faults::End;
 use crate::sim::history::{Step, check};
+use crate::sim::sweeps::with_seeds;
 use crate::sim::world::{FOR_EVER, MS, SECOND};
 use crate::{Backup, Pending};
 
@@ -160,7 +161,7 @@ fn run(world: &mut World<'_>, operation: Operation, mishap: Mishap) -> Result<()
 fn survive_all(shape: Shape) {
     let cases = operations(shape)
         .flat_map(|operation| mishaps(shape, operation).map(move |mishap| (operation, mishap)));
-    let broken = cases.zip(0..).filter_map(|((operation, mishap), seed)| {
+    let broken = with_seeds(cases).filter_map(|((operation, mishap), seed)| {
         let broken = in_shape(shape, seed, |world| run(world, operation, mishap)).err()?;
         Some(format!("{operation:?}, {mishap:?}, seed {seed}: {broken}"))
     });
@@ -184,14 +185,14 @@ fn each_operation_survives_each_mishap_with_spread_shards() {
 #[test]
 #[ignore = "long"]
 fn each_operation_survives_each_mishap_in_the_recovery_of_a_shard() {
-    for seed in 0..2 * mishaps_at(0).count() {
+    for (position, seed) in with_seeds(0..2 * mishaps_at(0).count()) {
         let case = |world: &mut World<'_>| {
             let loss = world.lose_majority()?;
             // The loss is evident by then, so the mishap meets the recovery itself.
             world.run_for(6 * SECOND)?;
             let other = world.members().map(|(at, _)| at).find(|at| *at != loss.survivor);
             let callers = [loss.survivor, other.ok_or("no other member")?];
-            let mishap = callers.into_iter().flat_map(mishaps_at).nth(seed).ok_or("no mishap")?;
+            let mishap = callers.into_iter().flat_map(mishaps_at).nth(position).ok_or("no mishap")?;
             mishap.strike(world, |world| {
                 for at in callers {
                     drop(world.begin_recovery(at, 0, None));
@@ -203,6 +204,6 @@ fn each_operation_survives_each_mishap_in_the_recovery_of_a_shard() {
             world.recover_from(&loss).map_err(|broken| format!("{mishap:?}: {broken}"))
         };
         let shape = Shape { machines: 7, initial: 7, ..Shape::SPREAD };
-        in_shape(shape, seed as u64, case).unwrap_or_else(|broken| panic!("seed {seed}: {broken}"));
+        in_shape(shape, seed, case).unwrap_or_else(|broken| panic!("seed {seed}: {broken}"));
     }
 }

@@ -12,18 +12,18 @@ use crate::sim::Broken;
 use crate::sim::faults::End;
 use crate::sim::history::{Step, check};
 use crate::sim::network::Cut;
-use crate::sim::sweeps::without;
+use crate::sim::sweeps::{assert_is_noticed, first_seeds, without};
 use crate::sim::world::{FOR_EVER, MS, SECOND};
 use crate::wire::ids::{MemberId, ReplicaId};
 
 const GROWING: Shape = Shape { initial: 3, ..Shape::SPREAD };
 
-const SEEDS: std::ops::Range<u64> = 0..4;
+const SEEDS: u64 = 4;
 const SEARCHED_SEEDS: u64 = 20;
 
 #[track_caller]
 pub(super) fn assert_passes(shape: Shape, case: impl Fn(&mut World<'_>) -> Result<(), Broken>) {
-    for seed in SEEDS {
+    for seed in first_seeds(SEEDS) {
         in_shape(shape, seed, &case).unwrap_or_else(|broken| panic!("seed {seed}: {broken}"));
     }
 }
@@ -39,7 +39,7 @@ pub(super) fn assert_needs(
         let is_noticed = |seed| {
             without(rule, || in_shape(shape, seed, &case)).is_err() && in_shape(shape, seed, &case).is_ok()
         };
-        assert!((0..SEARCHED_SEEDS).any(is_noticed), "{rule:?} is not noticed");
+        assert_is_noticed(rule, || (0..SEARCHED_SEEDS).any(is_noticed));
     }
 }
 

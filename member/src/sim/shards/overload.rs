@@ -8,7 +8,7 @@ use crate::rules::Rule;
 use crate::sim::Broken;
 use crate::sim::counts::Counts;
 use crate::sim::history::check;
-use crate::sim::sweeps::{without, without_panic};
+use crate::sim::sweeps::{assert_is_noticed, without, without_panic};
 use crate::sim::world::{MS, SECOND};
 use crate::{Error, Refusal};
 
@@ -70,6 +70,6 @@ fn a_busy_shard_delays_no_other_and_its_excess_writes_are_refused() {
     let run = |seed| without(Rule::ImpairedLeaderYields, || without_panic(|| overload(seed)));
     assert_eq!([0, 1].map(run), [Ok(()), Ok(())]);
     for rule in [Rule::UncommittedEntriesFollowRate, Rule::LateWriteIsRefused] {
-        assert!(without(rule, || run(0)).is_err(), "{rule:?} is not noticed");
+        assert_is_noticed(rule, || without(rule, || run(0)).is_err());
     }
 }

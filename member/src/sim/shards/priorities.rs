@@ -11,7 +11,7 @@ use crate::sim::Broken;
 use crate::sim::faults::End;
 use crate::sim::history::check;
 use crate::sim::operator::POLL;
-use crate::sim::sweeps::without;
+use crate::sim::sweeps::{assert_is_noticed, without};
 use crate::sim::world::SECOND;
 use crate::wire::ids::MemberId;
 
@@ -58,7 +58,7 @@ impl World<'_> {
 #[track_caller]
 fn assert_needs(rule: Rule, shape: Shape, case: impl Fn(&mut World<'_>) -> Result<(), Broken>) {
     assert_eq!(in_shape(shape, 0, &case), Ok(()));
-    assert!(without(rule, || in_shape(shape, 0, &case)).is_err(), "{rule:?} is not noticed");
+    assert_is_noticed(rule, || without(rule, || in_shape(shape, 0, &case)).is_err());
 }
 
 #[test]

@@ -10,7 +10,7 @@ use crate::sim::counts::Counts;
 use crate::sim::faults::End;
 use crate::sim::history::{Kinds, List, Step, check};
 use crate::sim::operator::poll;
-use crate::sim::sweeps::without_panic;
+use crate::sim::sweeps::{with_seeds, without_panic};
 use crate::sim::world::{FOR_EVER, MS, SECOND};
 use crate::wire::hello::Joiner;
 use crate::wire::version::FIRST_PROTOCOL;
@@ -296,7 +296,7 @@ fn each_operation_survives_each_mishap() {
     let cases = OPERATIONS.into_iter().flat_map(|operation| {
         mishaps().flat_map(move |mishap| [true, false].map(|asks_leader| (operation, mishap, asks_leader)))
     });
-    let broken = cases.zip(0..).filter_map(|((operation, mishap, asks_leader), seed)| {
+    let broken = with_seeds(cases).filter_map(|((operation, mishap, asks_leader), seed)| {
         let broken = without_panic(|| run(seed, operation, mishap, asks_leader)).err()?;
         Some(format!("{operation:?}, {mishap:?}, seed {seed}: {broken}"))
     });
