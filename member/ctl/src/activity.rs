@@ -168,17 +168,20 @@ fn describe_shard(
     members: &BTreeMap<String, MemberActivity>,
 ) -> ShardActivity {
     let leader = place.leader.and_then(|at| urls.get(at));
-    let leading_replica = leader.and_then(|url| {
+    let replica_at = |url: &String| {
         let replicas = &members.get(url)?.detail.replicas;
         replicas.get(replicas.binary_search_by_key(&shard, |replica| replica.shard).ok()?)
-    });
+    };
+    let leading_replica = leader.and_then(replica_at);
+    let largest_bytes =
+        || members.keys().filter_map(replica_at).map(|it| it.bytes).fold(place.bytes, u64::max);
     let mut replicas = Vec::from_iter(place.members.iter().filter_map(|at| urls.get(*at)).cloned());
     replicas.sort();
     ShardActivity {
         shard,
         leader: leader.cloned(),
         replicas,
-        bytes: leading_replica.map_or(place.bytes, |replica| replica.bytes),
+        bytes: leading_replica.map_or_else(largest_bytes, |replica| replica.bytes),
         rates: members.values().filter_map(|it| it.replicas.get(&shard).copied()).reduce(Rates::with_replica),
         lag: leading_replica.and_then(|replica| replica.lag),
         moving: place.moving.clone(),

@@ -11,7 +11,7 @@ use crate::client::Client;
 use crate::exit::{Exit, Problem};
 use crate::history::{HistoryReader, gaps};
 use crate::output::{Output, escape, json_text, note, second, written};
-use crate::survey::Survey;
+use crate::survey::{Survey, cluster_of};
 
 /// The pause between two questions of `--follow`.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -29,6 +29,7 @@ pub(crate) fn run(
     let mut events = reader.read(client, &survey)?;
     gaps(&survey).iter().for_each(|gap| note(gap));
     let mut is_cut_off = false;
+    let cluster = survey.view.cluster.clone();
     loop {
         let recent = events.iter().filter(|event| event.time_ms >= first_ms);
         let text = String::from_iter(recent.map(|event| line(event, out.is_json) + "\n"));
@@ -38,6 +39,11 @@ pub(crate) fn run(
         }
         thread::sleep(PAUSE);
         survey = survey.renew(client)?;
+        if cluster.as_ref().zip(survey.view.cluster.as_ref()).is_some_and(|(first, now)| first != now) {
+            return Err(
+                Exit::Refused.because(format!("the members now belong to {}", cluster_of(&survey.view)))
+            );
+        }
         let read = match survey.reports().next() {
             Some(_) => reader.read(client, &survey),
             None => Err(Exit::Unreachable.because("no member responds")),

@@ -70,6 +70,9 @@ fn check_destination(file: &Path) -> Result<(), Problem> {
     let is_page =
         file.extension().is_some_and(|it| it.eq_ignore_ascii_case("html") || it.eq_ignore_ascii_case("htm"));
     match fs::metadata(file) {
+        _ if file == Path::new("-") => {
+            Err(Exit::Failed.because("the page is not printed: give a name like cluster.html"))
+        }
         Ok(found) if !found.is_file() => {
             Err(Exit::Failed.because("it is no file: give a name like cluster.html"))
         }

@@ -52,6 +52,7 @@ fn the_page_replaces_no_other_file() {
     let _members = site.cluster(1, |_| ());
     site.expect(0, "backup kv.backup");
     has(&site.expect(1, "report kv.backup"), "ends with .html");
+    has(&site.expect(1, "report -"), "give a name");
     has(&site.expect(1, "report missing/cluster.html"), "missing/cluster.html");
     site.expect(0, "verify kv.backup");
     assert_eq!(site.json(0, "report cluster.html")["file"], "cluster.html");
