@@ -24,7 +24,10 @@ fn troubled_page(site: &mut Site) -> String {
     wait_for("the page has the panic and the call", || {
         site.expect(0, "report cluster.html");
         let page = fs::read_to_string(site.path("cluster.html")).expect("a page");
-        (page.contains("problem_began") && page.contains("has called")).then_some(page)
+        ["a bad write", "rebuild-replica", "has called"]
+            .iter()
+            .all(|part| page.contains(part))
+            .then_some(page)
     })
 }
 

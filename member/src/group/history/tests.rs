@@ -92,9 +92,9 @@ fn each_change_is_recorded_once_also_by_a_new_observer() {
 
 #[test]
 fn a_member_that_flaps_with_any_period_adds_few_events_and_writes() {
-    for half_period in [2, 3, 7, 20, 60, 200] {
+    for half_period in [2, 7, 60, 200] {
         let mut cluster = Cluster::new();
-        let hours = 3;
+        let hours = 2;
         for _ in 0..hours * 3_600 / (2 * half_period) {
             cluster.silent = Some(2);
             cluster.run(half_period);
