@@ -244,8 +244,6 @@ pub(crate) enum Rule {
     HungStateIsNoticed,
     /// A member that was late goes on reporting its delay for a while, and for longer each time.
     LateMemberStaysSuspect,
-    /// A member that has just started counts as no quicker than the others.
-    NewMemberIsNoQuicker,
     /// A leader stays if its delay has come with the leadership.
     InheritedDelayIsExcused,
     /// A voter's distance from the others does not count against its higher priority.

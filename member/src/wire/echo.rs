@@ -35,13 +35,10 @@ pub(crate) struct EchoResponse {
     /// The members that do not answer the sender promptly.
     #[prost(fixed64, repeated, tag = "4")]
     pub(crate) doubted: Vec<u64>,
-    /// The sender has not run for a whole window yet, so its figures may be those of other members.
-    #[prost(bool, tag = "5")]
-    pub(crate) is_new: bool,
 }
 
 /// One percentile of each kind of wait, in microseconds.
-#[derive(Clone, Copy, Eq, Ord, PartialEq, PartialOrd, prost::Message)]
+#[derive(Clone, Copy, PartialEq, prost::Message)]
 pub(crate) struct Waits {
     /// For the process to run.
     #[prost(uint32, tag = "1")]
@@ -101,9 +98,9 @@ mod tests {
     fn the_bytes_are_pinned() {
         assert_eq!(EchoRequest { is_urgent: true }.to_bytes(), b"\x83\x01"[..]);
         let usual = Waits { pauses: 1, syncs: 2, turns: 3, applies: 4, echoes: 5 };
-        let response = EchoResponse { start: 6, high_micros: 7, usual, doubted: vec![8], is_new: true };
-        let bytes = b"\x83\x08\x06\x10\x07\x1a\x0a\x08\x01\x10\x02\x18\x03\x20\x04\x28\x05\
-                      \x22\x08\x08\0\0\0\0\0\0\0\x28\x01";
+        let response = EchoResponse { start: 6, high_micros: 7, usual, doubted: vec![8] };
+        let bytes =
+            b"\x83\x08\x06\x10\x07\x1a\x0a\x08\x01\x10\x02\x18\x03\x20\x04\x28\x05\x22\x08\x08\0\0\0\0\0\0\0";
         assert_eq!(response.to_bytes(), bytes[..]);
         assert_eq!(EchoResponse::of_bytes(bytes), Some(response));
     }

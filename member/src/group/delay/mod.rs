@@ -8,9 +8,7 @@
 //! | the state machine | the age of the [oldest entry](unapplied) that is committed and not applied | each node |
 //!
 //! Each kind has its [percentiles](recent_waits) over 30 s, and the delay is the longest of them. They are not added, because a pause
-//! shows in all four. A member that has run for less than those 30 s counts as no quicker than the median of the older members.
-//!
-//! The delay has three readers:
+//! shows in all four. The delay has three readers:
 //!
 //! - [`impairment`](super::impairment) compares the voters of a group, and their leader yields by that.
 //! - [`suspicion`] keeps the delay high for a while after the member was late.
@@ -38,7 +36,6 @@ pub(crate) use self::links::{ECHO_TIMEOUT, Round};
 pub(super) use self::recent_waits::WINDOW_SLOTS;
 use self::recent_waits::{Percentiles, RecentWaits, Slots};
 use self::suspicion::Suspicion;
-use crate::rules::Rule;
 use crate::wire::echo::{EchoRequest, EchoResponse, Waits};
 use crate::wire::health::Delay;
 use crate::wire::membership::Membership;
@@ -164,26 +161,11 @@ impl DelayMeter {
         }
         let response = EchoResponse {
             start: self.start,
-            high_micros: self.waits(|it| it.high).longest().max(self.presumed_delay()).as_micros() as u32,
+            high_micros: self.waits(|it| it.high).longest().as_micros() as u32,
             usual: self.usual_waits(),
             doubted: self.links.doubted(self.now).collect(),
-            is_new: self.is_new(),
         };
         response.to_bytes()
-    }
-
-    fn is_new(&self) -> bool {
-        self.first_slot.is_none_or(|first| self.slots.at(self.now) < first + WARM_UP_SLOTS + WINDOW_SLOTS)
-    }
-
-    /// While this member is new, the responses of the members that are not. An empty window is no sign of a quick member.
-    fn older_responses(&self) -> impl Iterator<Item = &EchoResponse> {
-        let is_new = self.is_new() && Rule::NewMemberIsNoQuicker.holds();
-        self.links.responses(self.now).map(|(_, it)| it).filter(move |it| is_new && !it.is_new)
-    }
-
-    fn presumed_delay(&self) -> Duration {
-        Duration::from_micros(median(self.older_responses().map(|it| it.high_micros)).unwrap_or(0).into())
     }
 
     /// The waits of this member as the leader of its own group.
@@ -216,9 +198,7 @@ impl DelayMeter {
 
     /// The waits by which a member is named as slow.
     pub(crate) fn usual_waits(&self) -> Waits {
-        let measured = self.waits(|it| it.usual);
-        let presumed = median(self.older_responses().map(|it| (it.usual.longest(), it.usual)));
-        presumed.filter(|(longest, _)| *longest > measured.longest()).map_or(measured, |(_, waits)| waits)
+        self.waits(|it| it.usual)
     }
 
     /// The delay of this member as the leader of a group whose other voters are at these members. `age` is that of the group's oldest
@@ -231,7 +211,7 @@ impl DelayMeter {
         } else {
             local.into_iter().fold(network.excess.max(age), Duration::max)
         };
-        Delay { excess: excess.max(self.suspicion.delay()).max(self.presumed_delay()), ..network }
+        Delay { excess: excess.max(self.suspicion.delay()), ..network }
     }
 
     /// True while this member is late, and for a while afterwards.

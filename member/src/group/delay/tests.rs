@@ -117,25 +117,6 @@ fn a_rolling_restart_makes_no_member_late() {
 }
 
 #[test]
-fn a_new_member_counts_as_no_quicker_than_the_older_ones() {
-    let run = |meters: &mut Meters, seconds, slow_disks: &[u64]| {
-        for _ in 0..seconds {
-            for member in slow_disks {
-                meters.of(*member).note_sync(Duration::from_millis(90));
-            }
-            meters.run(1, |_, _| Some(2));
-        }
-    };
-    let mut meters = Meters::new();
-    run(&mut meters, 40, &MEMBERS);
-    meters.meters[2] = start(3, 2);
-    run(&mut meters, 5, &[1, 2]);
-    assert_eq!((MEMBERS.map(|member| meters.delay(member).0), meters.slow()), ([90; 3], vec![]));
-    run(&mut meters, 30, &[1, 2]);
-    assert_eq!(meters.delay(3).0, 0);
-}
-
-#[test]
 fn idle_members_send_few_echoes_until_one_of_them_has_writes() {
     let mut meters = Meters::new();
     meters.run(10, |_, _| Some(2));
