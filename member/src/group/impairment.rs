@@ -27,13 +27,21 @@ fn delays(one: NodeHealth, other: NodeHealth) -> Option<[Duration; 2]> {
 }
 
 /// True if the second member would clearly lead better than the first one.
-pub(super) fn is_worse(one: NodeHealth, other: NodeHealth) -> bool {
+fn is_worse(one: NodeHealth, other: NodeHealth) -> bool {
     is_worse_if(one, other, is_far_longer)
 }
 
+/// True if the first member has a far longer delay, and no fewer faults.
+pub(super) fn is_slower(one: NodeHealth, other: NodeHealth) -> bool {
+    is_slower_if(one, other, is_far_longer)
+}
+
 fn is_worse_if(one: NodeHealth, other: NodeHealth, is_longer: impl Fn(Duration, Duration) -> bool) -> bool {
-    let is_slower = delays(one, other).is_some_and(|[delay, other]| is_longer(delay, other));
-    has_more_faults(one, other) || is_slower && !has_more_faults(other, one)
+    has_more_faults(one, other) || is_slower_if(one, other, is_longer)
+}
+
+fn is_slower_if(one: NodeHealth, other: NodeHealth, is_longer: impl Fn(Duration, Duration) -> bool) -> bool {
+    delays(one, other).is_some_and(|[delay, other]| is_longer(delay, other)) && !has_more_faults(other, one)
 }
 
 /// True if the leadership should not return to this preferred voter. Four fifths of the delay at which a leader yields are enough

@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::backoff::Backoff;
 use super::inherited::InheritedDelay;
 use crate::group::delay::WINDOW_SLOTS;
-use crate::group::impairment::{has_more_faults, is_worse, least_impaired};
+use crate::group::impairment::{has_more_faults, is_slower, least_impaired};
 use crate::group::raft_state::RaftState;
 use crate::group::wish::{Cause, Wish};
 use crate::limits::ELECTION_TICKS;
@@ -72,10 +72,13 @@ impl Impaired {
     }
 
     fn track_better_voters(&mut self, state: &RaftState, own: NodeHealth, is_excused: bool) {
-        let is_worse = if is_excused { has_more_faults } else { is_worse };
-        // The last report of a silent voter is from before its silence, which counts as a fault at all other members.
-        let is_heard = |id| state.peers.was_heard_within(id, ELECTION_TICKS);
-        let is_better = |id: &u64| is_heard(*id) && is_worse(own, state.peers.health(*id));
+        let is_better = |id: &u64| {
+            let other = state.peers.health(*id);
+            // The last report of a silent voter is from before its silence, which counts as a fault at all other members. Its delay
+            // still counts, because a leader behind a narrow downlink seldom hears any voter.
+            let is_heard = state.peers.was_heard_within(*id, ELECTION_TICKS);
+            is_heard && has_more_faults(own, other) || !is_excused && is_slower(own, other)
+        };
         let since = |id| (id, self.better_since.get(&id).copied().unwrap_or(state.now.elapsed));
         self.better_since = state.membership.voters().filter(is_better).map(since).collect();
         self.has_tried &= !self.better_since.is_empty();
