@@ -30,7 +30,7 @@ simulate_members() {
 step_member_simulator() {
     step "building the member's simulator" build_member_simulator || return
     simulate_members members 200 sim:: --skip sim::shards:: --skip ::late::
-    simulate_members shards 40 sim::shards:: --skip ::repairs:: --skip ::late::
+    simulate_members shards 80 sim::shards:: --skip ::repairs:: --skip ::late::
     simulate_members repairs 40 sim::shards::repairs::
     simulate_members "late members" 10 ::late::
 }
