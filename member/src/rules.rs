@@ -244,6 +244,8 @@ pub(crate) enum Rule {
     HungStateIsNoticed,
     /// A member that was late goes on reporting its delay for a while, and for longer each time.
     LateMemberStaysSuspect,
+    /// A member that has just started does not count as quicker than one that has measured its waits for far longer.
+    NewMemberIsNoQuicker,
     /// A leader stays if its delay has come with the leadership.
     InheritedDelayIsExcused,
     /// A voter's distance from the others does not count against its higher priority.

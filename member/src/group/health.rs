@@ -90,6 +90,11 @@ impl NodeHealthTracker {
             Measured { delay: delay.rounded(), is_suspect: meter.is_suspect(), cut_off: cut_off as u8 };
     }
 
+    /// True if the member with this node is too new to count as quicker than this member.
+    pub(super) fn is_too_new(&self, state: &RaftState, id: u64) -> bool {
+        lock(&self.meter).is_too_new(state.membership.home_of(id), state.membership.home_of(state.id()))
+    }
+
     pub(super) const fn is_suspect(&self) -> bool {
         self.measured.is_suspect
     }

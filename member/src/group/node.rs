@@ -357,7 +357,8 @@ impl<S: StateMachine> Node<S> {
 
         let hang_ticks = self.snapshots.checkpoints().hang_ticks(&self.state);
         let own = self.health();
-        let followers = Followers { hang_ticks, await_snapshot: self.has_snapshot_to_send() };
+        let is_too_new = &|id| self.health_tracker.is_too_new(&self.state, id);
+        let followers = Followers { hang_ticks, await_snapshot: self.has_snapshot_to_send(), is_too_new };
         let step = self.leadership.tick(&self.state, own, followers, self.placement.target(&self.state));
         self.move_leadership(step);
         if !self.placement.has_lost_voter(&self.state) {

@@ -17,7 +17,7 @@ const RESPONSE_BYTES_MAX: usize = 256 + 8 * MEMBERS_MAX;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct EchoRequest {
-    /// The sender has writes or a slow link, so the receiver should measure often too.
+    /// The sender is new, or has writes or a slow link, so the receiver should measure often too.
     pub(crate) is_urgent: bool,
 }
 
@@ -35,6 +35,9 @@ pub(crate) struct EchoResponse {
     /// The members that do not answer the sender promptly.
     #[prost(fixed64, repeated, tag = "4")]
     pub(crate) doubted: Vec<u64>,
+    /// For how long the sender has measured its waits.
+    #[prost(uint64, tag = "5")]
+    pub(crate) uptime_millis: u64,
 }
 
 /// One percentile of each kind of wait, in microseconds.
@@ -98,9 +101,9 @@ mod tests {
     fn the_bytes_are_pinned() {
         assert_eq!(EchoRequest { is_urgent: true }.to_bytes(), b"\x83\x01"[..]);
         let usual = Waits { pauses: 1, syncs: 2, turns: 3, applies: 4, echoes: 5 };
-        let response = EchoResponse { start: 6, high_micros: 7, usual, doubted: vec![8] };
-        let bytes =
-            b"\x83\x08\x06\x10\x07\x1a\x0a\x08\x01\x10\x02\x18\x03\x20\x04\x28\x05\x22\x08\x08\0\0\0\0\0\0\0";
+        let response = EchoResponse { start: 6, high_micros: 7, usual, doubted: vec![8], uptime_millis: 9 };
+        let bytes = b"\x83\x08\x06\x10\x07\x1a\x0a\x08\x01\x10\x02\x18\x03\x20\x04\x28\x05\
+                      \x22\x08\x08\0\0\0\0\0\0\0\x28\x09";
         assert_eq!(response.to_bytes(), bytes[..]);
         assert_eq!(EchoResponse::of_bytes(bytes), Some(response));
     }

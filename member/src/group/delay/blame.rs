@@ -40,12 +40,14 @@ pub(super) fn median<T: Ord>(values: impl Iterator<Item = T>) -> Option<T> {
 pub(super) fn slow_members(
     measured: &[(u64, Waits)],
     reported: impl Iterator<Item = (u64, Duration)>,
+    is_too_new: impl Fn(u64, u64) -> bool,
 ) -> Vec<(u64, Option<Part>)> {
     let delays = Vec::from_iter(measured.iter().map(|(id, waits)| (*id, waits.longest())).chain(reported));
     let is_slow = |(id, delay): &&(u64, Duration)| {
-        let others = || delays.iter().filter(|(other, _)| other != id).map(|(_, delay)| *delay);
+        let others = delays.iter().filter(|(other, _)| other != id && !is_too_new(*other, *id));
+        let others = others.map(|(_, delay)| *delay);
         // A member is named only well after it would have yielded.
-        *delay > 2 * MARGIN && median(others()).is_some_and(|others| is_far_longer(*delay, others))
+        *delay > 2 * MARGIN && median(others).is_some_and(|others| is_far_longer(*delay, others))
     };
     delays.iter().filter(is_slow).map(|(id, _)| (*id, late_part(*id, measured))).collect()
 }
@@ -70,7 +72,7 @@ mod tests {
     const USUAL: Waits = Waits { pauses: 0, syncs: 30_000, turns: 0, applies: 0, echoes: 0 };
 
     fn blame(first: Waits) -> Vec<(u64, Option<Part>)> {
-        slow_members(&[(1, first), (2, USUAL), (3, USUAL)], [].into_iter())
+        slow_members(&[(1, first), (2, USUAL), (3, USUAL)], [].into_iter(), |_, _| false)
     }
 
     #[test]
@@ -95,6 +97,6 @@ mod tests {
     #[test]
     fn a_member_of_an_earlier_release_is_named_without_a_part() {
         let reported = [(3, Duration::from_millis(400))];
-        assert_eq!(slow_members(&[(1, USUAL), (2, USUAL)], reported.into_iter()), [(3, None)]);
+        assert_eq!(slow_members(&[(1, USUAL), (2, USUAL)], reported.into_iter(), |_, _| false), [(3, None)]);
     }
 }

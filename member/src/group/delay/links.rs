@@ -53,6 +53,7 @@ struct Link {
 struct Measured {
     /// The last response. An earlier release sends a refusal instead.
     response: Option<EchoResponse>,
+    answered_at: Duration,
     answers: u32,
     distance: Duration,
     last_excess: Duration,
@@ -168,12 +169,14 @@ impl Links {
         let round_trip = now.saturating_sub(sent_at).min(WAIT_MAX);
         let measured = link.measured.get_or_insert_with(|| Measured {
             response: None,
+            answered_at: now,
             answers: 0,
             distance: round_trip,
             last_excess: Duration::ZERO,
             excesses: RecentWaits::default(),
         });
         measured.response = response;
+        measured.answered_at = now;
         measured.answers = measured.answers.saturating_add(1);
         measured.distance = measured.distance.min(round_trip);
         measured.last_excess = measured.excess_of(round_trip);
@@ -186,6 +189,13 @@ impl Links {
     /// The last response of each member that still answers.
     pub(super) fn responses(&self, now: Duration) -> impl Iterator<Item = (u64, &EchoResponse)> {
         self.by_member.iter().filter_map(move |(id, link)| Some((*id, link.response(now)?)))
+    }
+
+    /// For how long another member has measured its waits, if it has said so.
+    pub(super) fn uptime_of(&self, member: u64, now: Duration) -> Option<Duration> {
+        let measured = self.by_member.get(&member)?.measured.as_ref()?;
+        let reported = Duration::from_millis(measured.response.as_ref()?.uptime_millis);
+        Some(reported + now.saturating_sub(measured.answered_at))
     }
 
     pub(super) fn silence_of(&self, member: u64, now: Duration) -> Duration {

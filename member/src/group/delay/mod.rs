@@ -13,6 +13,8 @@
 //! - [`impairment`](super::impairment) compares the voters of a group, and their leader yields by that.
 //! - [`suspicion`] keeps the delay high for a while after the member was late.
 //! - [`blame`] names the slow members, and what they wait for.
+//!
+//! None of them counts a member as quicker than another one while it [is too new](DelayMeter::is_too_new) for that.
 
 pub(crate) mod blame;
 mod coarse;
@@ -36,6 +38,7 @@ pub(crate) use self::links::{ECHO_TIMEOUT, Round};
 pub(super) use self::recent_waits::WINDOW_SLOTS;
 use self::recent_waits::{Percentiles, RecentWaits, Slots};
 use self::suspicion::Suspicion;
+use crate::rules::Rule;
 use crate::wire::echo::{EchoRequest, EchoResponse, Waits};
 use crate::wire::health::Delay;
 use crate::wire::membership::Membership;
@@ -57,7 +60,7 @@ pub(crate) fn ticker(now: Duration, tick: Duration) -> Ticker<Duration> {
 /// The threads that take samples need no clock in common: a sample counts at the meter's next tick.
 pub(crate) struct DelayMeter {
     slots: Slots,
-    first_slot: Option<u64>,
+    first_tick: Option<Duration>,
     /// The time of the last tick.
     now: Duration,
     own: u64,
@@ -80,7 +83,7 @@ impl DelayMeter {
         let slots = Slots::new(tick);
         Arc::new(Mutex::new(Self {
             slots,
-            first_slot: None,
+            first_tick: None,
             now: Duration::ZERO,
             own: 0,
             start: 0,
@@ -126,7 +129,7 @@ impl DelayMeter {
     pub(crate) fn tick(&mut self, due: Duration, now: Duration) -> Round {
         self.now = now;
         let slot = self.slots.at(now);
-        let is_warm = slot >= *self.first_slot.get_or_insert(slot) + WARM_UP_SLOTS;
+        let is_warm = slot >= self.slots.at(*self.first_tick.get_or_insert(now)) + WARM_UP_SLOTS;
         self.pauses.note(now.saturating_sub(due));
         for waits in [&mut self.pauses, &mut self.syncs, &mut self.turns, &mut self.applies] {
             if is_warm {
@@ -141,11 +144,13 @@ impl DelayMeter {
         }
 
         let own = self.waits(|it| it.high).longest();
-        let others = self.links.responses(now).map(|(_, it)| Duration::from_micros(it.high_micros.into()));
+        let others = self.links.responses(now).filter(|(member, _)| !self.is_too_new(*member, self.own));
+        let others = others.map(|(_, it)| Duration::from_micros(it.high_micros.into()));
         let is_late = median(others).is_some_and(|others| is_far_longer(own, others));
         self.suspicion.tick(is_late.then_some(own), slot);
 
-        let is_urgent = slot < self.urgent_until;
+        // The others learn of a restart from their next echo, which must come before they would yield to this member.
+        let is_urgent = slot < self.urgent_until || !is_warm;
         self.links.begin_round(EchoRequest { is_urgent }, is_urgent || slot < self.alert_until, now)
     }
 
@@ -164,8 +169,22 @@ impl DelayMeter {
             high_micros: self.waits(|it| it.high).longest().as_micros() as u32,
             usual: self.usual_waits(),
             doubted: self.links.doubted(self.now).collect(),
+            uptime_millis: self.uptime().as_millis() as u64,
         };
         response.to_bytes()
+    }
+
+    fn uptime(&self) -> Duration {
+        self.first_tick.map_or(Duration::ZERO, |first| self.now.saturating_sub(first))
+    }
+
+    /// True if `member` may only seem quicker than `other`: it has not filled its window yet, and has run for less than half as long.
+    pub(super) fn is_too_new(&self, member: u64, other: u64) -> bool {
+        let uptime_of =
+            |id| if id == self.own { Some(self.uptime()) } else { self.links.uptime_of(id, self.now) };
+        let is_new = |uptime: &Duration| *uptime < self.slots.length * (WARM_UP_SLOTS + WINDOW_SLOTS) as u32;
+        let Some(uptime) = uptime_of(member).filter(is_new) else { return false };
+        uptime_of(other).is_some_and(|other| uptime < other / 2) && Rule::NewMemberIsNoQuicker.holds()
     }
 
     /// The waits of this member as the leader of its own group.
@@ -240,6 +259,7 @@ impl DelayMeter {
         blame::slow_members(
             &measured,
             reported.filter(|(member, _)| self.links.is_of_earlier_release(*member)),
+            |member, other| self.is_too_new(member, other),
         )
     }
 }

@@ -117,6 +117,31 @@ fn a_rolling_restart_makes_no_member_late() {
 }
 
 #[test]
+fn a_restarted_member_makes_no_other_one_slow_until_it_has_filled_its_window() {
+    let run = |meters: &mut Meters, seconds, slow_disks: &[u64]| {
+        for _ in 0..seconds {
+            for member in slow_disks {
+                meters.of(*member).note_sync(Duration::from_millis(90));
+            }
+            meters.run(1, |_, _| Some(2));
+        }
+    };
+    let mut meters = Meters::new();
+    run(&mut meters, 60, &MEMBERS);
+    meters.meters[2] = start(3, 2);
+    for _ in 0..31 {
+        run(&mut meters, 1, &[1, 2]);
+        assert!(meters.of(1).is_too_new(3, 1));
+        for member in MEMBERS {
+            assert_eq!(meters.of(member).slow_members([].into_iter()), []);
+            assert!(!meters.of(member).is_suspect());
+        }
+    }
+    run(&mut meters, 2, &[1, 2]);
+    assert_eq!(meters.slow().len(), 2);
+}
+
+#[test]
 fn idle_members_send_few_echoes_until_one_of_them_has_writes() {
     let mut meters = Meters::new();
     meters.run(10, |_, _| Some(2));

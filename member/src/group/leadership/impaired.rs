@@ -39,7 +39,13 @@ pub(super) struct Impaired {
 }
 
 impl Impaired {
-    pub(super) fn tick(&mut self, state: &RaftState, own: NodeHealth, sends_snapshot: bool) -> Option<Wish> {
+    pub(super) fn tick(
+        &mut self,
+        state: &RaftState,
+        own: NodeHealth,
+        sends_snapshot: bool,
+        is_too_new: impl Fn(u64) -> bool,
+    ) -> Option<Wish> {
         let now = state.now.elapsed;
         let is_excused = self.inherited.tick(state, own);
         if !state.is_leader() || !Rule::ImpairedLeaderYields.holds() {
@@ -49,11 +55,12 @@ impl Impaired {
             self.better_since.clear();
             return None;
         }
-        self.track_better_voters(state, own, is_excused);
+        let is_stuck = state.indexes_ago(ELECTION_TICKS).last > state.raft.raft.raft_log.committed;
+        // A leader whose entries wait has nothing to lose, so it also tries a new member.
+        self.track_better_voters(state, own, |id| !is_excused && (is_stuck || !is_too_new(id)));
         self.backoff.reset_after(state.tick * CALM_TICKS, now);
 
         // A normal transfer first sends all entries to its target. That takes too long if they wait, or if it has failed before.
-        let is_stuck = state.indexes_ago(ELECTION_TICKS).last > state.raft.raft.raft_log.committed;
         let must_force = (is_stuck || self.has_tried) && Rule::StuckLeaderForcesTransfer.holds();
         let is_due = |id: u64, since: Duration| {
             let wait_ticks = WAIT_TICKS * self.backoff.factor();
@@ -71,13 +78,18 @@ impl Impaired {
         }
     }
 
-    fn track_better_voters(&mut self, state: &RaftState, own: NodeHealth, is_excused: bool) {
+    fn track_better_voters(
+        &mut self,
+        state: &RaftState,
+        own: NodeHealth,
+        counts_delay: impl Fn(u64) -> bool,
+    ) {
         let is_better = |id: &u64| {
             let other = state.peers.health(*id);
             // The last report of a silent voter is from before its silence, which counts as a fault at all other members. Its delay
             // still counts, because a leader behind a narrow downlink seldom hears any voter.
             let is_heard = state.peers.was_heard_within(*id, ELECTION_TICKS);
-            is_heard && has_more_faults(own, other) || !is_excused && is_slower(own, other)
+            is_heard && has_more_faults(own, other) || is_slower(own, other) && counts_delay(*id)
         };
         let since = |id| (id, self.better_since.get(&id).copied().unwrap_or(state.now.elapsed));
         self.better_since = state.membership.voters().filter(is_better).map(since).collect();
@@ -132,7 +144,7 @@ mod tests {
             state.pass(1);
             state.hear(2, second);
             state.hear(3, third);
-            let wish = impaired.tick(&state, own, sends_snapshot)?;
+            let wish = impaired.tick(&state, own, sends_snapshot, |_| false)?;
             impaired.note_granted(&state);
             Some((tick, wish))
         };
@@ -169,7 +181,7 @@ mod tests {
             if !(1..40).contains(&tick) {
                 state.hear(3, health(0));
             }
-            assert_eq!(impaired.tick(&state, health(1), false), None, "at tick {tick}");
+            assert_eq!(impaired.tick(&state, health(1), false, |_| false), None, "at tick {tick}");
         }
     }
 

@@ -62,13 +62,15 @@ pub(super) enum Step {
     Force(u64),
 }
 
-/// What the followers need of a leader's snapshots and old entries.
+/// What the node knows about its followers, besides their health.
 #[derive(Clone, Copy)]
-pub(super) struct Followers {
-    /// How long a follower has waited for those without any progress.
+pub(super) struct Followers<'a> {
+    /// How long a follower has waited for a snapshot or old entries without any progress.
     pub(super) hang_ticks: u64,
     /// True while a follower waits for a snapshot, or receives one.
     pub(super) await_snapshot: bool,
+    /// Returns true for a follower whose member is [too new](super::delay::DelayMeter::is_too_new) to count as quicker than this one.
+    pub(super) is_too_new: &'a dyn Fn(u64) -> bool,
 }
 
 /// A wish that is granted, and whose transfer begins when the target responds to a heartbeat.
@@ -137,12 +139,12 @@ impl Leadership {
         &mut self,
         state: &RaftState,
         own: NodeHealth,
-        followers: Followers,
+        followers: Followers<'_>,
         target: Option<&Target>,
     ) -> Option<Step> {
         let wishes = [
             self.stall.tick(state, own, followers.hang_ticks),
-            self.impaired.tick(state, own, followers.await_snapshot),
+            self.impaired.tick(state, own, followers.await_snapshot, followers.is_too_new),
             self.failback.tick(state, own, target).filter(|_| !self.impaired.carries_its_load()),
         ];
         let highest = wishes.into_iter().flatten().max_by_key(|wish| wish.cause)?;

@@ -7,6 +7,7 @@ use crate::Problem;
 use crate::rules::Rule;
 use crate::sim::Broken;
 use crate::sim::counts::Counts;
+use crate::sim::faults::End;
 use crate::sim::history::check;
 use crate::sim::network::Cut;
 use crate::sim::sweeps::{assert_is_noticed, without};
@@ -91,6 +92,31 @@ pub(in crate::sim) fn a_hot_group_comes_to_rest<C: Subject>(build: Build<C>) {
             load.run(world, 120 * SECOND)?;
             let moves = first_leader(world).0 - term;
             check(moves <= 2, || format!("it moves {moves} times"))
+        },
+    );
+}
+
+pub(in crate::sim) fn a_restart_among_equally_slow_members_makes_none_late<C: Subject>(build: Build<C>) {
+    assert_needs(
+        Rule::NewMemberIsNoQuicker,
+        build,
+        |_| {},
+        |world, load, leader| {
+            for at in 0..3 {
+                Lateness::Sync(80 * MS).begin(world, at);
+            }
+            load.run(world, 40 * SECOND)?;
+            let before = first_leader(world);
+            let restarted = (before.1.unwrap_or(leader) + 1) % 3;
+            load.callers.retain(|at| *at != restarted);
+            world.end(restarted, End::Kill);
+            for _ in 0..40 {
+                load.run(world, SECOND / 4)?;
+                let problems = C::problems(world);
+                let names_none = !problems.iter().any(|it| matches!(it, Problem::SlowMember(_)));
+                check(names_none, || format!("{problems:?}"))?;
+            }
+            check(first_leader(world).1 != Some(restarted), || world.describe())
         },
     );
 }

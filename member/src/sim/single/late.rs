@@ -78,6 +78,12 @@ fn a_hot_group_comes_to_rest() {
 
 #[test]
 #[ignore = "long"]
+fn a_restart_among_equally_slow_members_makes_none_late() {
+    cases::a_restart_among_equally_slow_members_makes_none_late(build);
+}
+
+#[test]
+#[ignore = "long"]
 fn a_distant_member_leads_if_it_is_preferred() {
     cases::a_distant_member_leads_if_it_is_preferred(build);
 }
