@@ -111,8 +111,7 @@ fn links_of_snapshots(dir: &Path) -> Vec<u64> {
 #[test]
 fn split_shards_share_their_files_and_a_few_at_a_time_are_restored_and_synced() {
     let site = Site::new(1);
-    let mut config = config(&site, 0);
-    config.election_timeout = Duration::from_secs(1);
+    let config = config(&site, 0);
     restore(site.dir(0), &config, split_backup(backup(), 32).expect("a multiple")).expect("a backup");
     assert_eq!(links_of_snapshots(&site.dir(0)), [4; 32]);
 

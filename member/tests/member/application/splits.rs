@@ -9,7 +9,7 @@ use raftring_member::{
 };
 use raftring_testkit::eventually;
 
-use super::{Counters, configure, start_sharded, text, wait_for_health};
+use super::{Counters, start_sharded, text, wait_for_health};
 use crate::cluster::{Site, together};
 
 const KEYS: usize = 200;
@@ -27,9 +27,9 @@ pub(super) fn backup() -> Cursor<Vec<u8>> {
     Cursor::new(bytes)
 }
 
+/// The election timeout is the default. With shorter ticks, 96 unoptimised replicas would leave a slow CPU no time for their work.
 pub(super) fn config(site: &Site, at: usize) -> Config {
     let mut config = site.config(at);
-    configure(&mut config);
     config.name = "local".to_owned();
     config
 }
