@@ -46,6 +46,10 @@ pub(crate) enum Rule {
     RoundNeedsSameTerm,
     /// A leader begins no read round until it has committed an entry of its term.
     RoundNeedsCommitInTerm,
+    /// A leader confirms a follower's reads without a round only if the two are a majority of the voters.
+    PairIsMajority,
+    /// A follower commits up to a read index that has overtaken its entry, when that entry arrives.
+    ReadIndexIsCommitted,
     /// The term and the commit index are published for read rounds before a message or the applier reveals them.
     StateIsPublishedFirst,
     /// A leader whose raft thread has hung for an election timeout begins no read round.

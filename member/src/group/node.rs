@@ -73,6 +73,8 @@ pub(crate) struct Node<S: StateMachine> {
     /// For how many ticks in a row the shard has been [full](health::is_shard_full).
     full_ticks: usize,
     shared_reads: Arc<Mutex<SharedReads<S>>>,
+    /// The term and the index in the last MsgReadIndexResp. The entry with both is committed.
+    last_read_index: (u64, u64),
     conf_changes: ConfChangeRequests,
     waits: Waits,
     timeouts: Timeouts,
@@ -126,6 +128,7 @@ impl<S: StateMachine> Node<S> {
             window: Window::default(),
             full_ticks: 0,
             shared_reads: ports.shared_reads,
+            last_read_index: (0, 0),
             state: RaftState::new(config, log, ports.progress, ports.volume_bytes, now)?,
             // A shard shares its raft thread with other shards, so it never fsyncs there, not even a single entry.
             saves: if identity.shard.is_some() { Saves::always_async() } else { Saves::new() },

@@ -4,16 +4,40 @@
 //! counts the responses. They know of Raft only the [`PublishedState`], which the raft thread publishes **before** it sends a
 //! message or has an entry applied. So no member has seen a vote of a later term than the published one, and no client
 //! has seen an entry beyond the published commit index. Time only ends rounds; it never confirms a read.
+//!
+//! # The reads of a follower
+//!
+//! A round proves one fact: at some time after a read began, each member of a majority still had the leader's term. Then no later
+//! leader was elected before the read began, because one of them would have voted for it. So every write that had completed by then
+//! is within this leader's commit index.
+//!
+//! A follower [states its term](state_term) in its MsgReadIndex, which it sends after its reads began. The leader looks at its own
+//! term later still. If the terms are equal and the two are a majority, they have proved the same fact, and the leader
+//! [responds at once](ReadRounds::respond_to_follower). It does not matter how long either message takes.
+//!
+//! - **Membership changes.** The leader counts the voters of the last change that it has applied, and publishes them before it
+//!   proposes the next one. A change adds or removes one voter, so the two overlap every majority that could elect the next leader. What the
+//!   follower believes about the voters does not count.
+//! - **Leadership transfers.** A transfer only skips the election timeout. Its target still needs a vote from one of the two, and
+//!   that vote raises the voter's term first.
+//! - **Restarts.** A vote is durable before it is sent, so no member states a lower term afterwards. A response names the start of
+//!   its request.
+//!
+//! raft-rs gets all other requests, and confirms them with heartbeats. Earlier releases state no term, and ignore a stated one.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use raft::eraftpb::{Message, MessageType};
+use raftring::raft_rs::entry_to_raft_rs;
 use raftring::raftpb;
 
 use crate::limits::{ELECTION_TICKS, RECENT_TICKS};
 use crate::rules::Rule;
 use crate::wire::health::{HeartbeatMarks, ROUND_CONTEXT_BYTES};
+
+/// A leader and one follower are a majority of up to this many voters.
+const PAIR_VOTERS_MAX: usize = 3;
 
 /// What the raft thread has published.
 #[derive(Clone, Copy, Debug, Default)]
@@ -108,6 +132,26 @@ impl ReadRounds {
         })
     }
 
+    /// The response to a MsgReadIndex whose sender is a majority with this leader. Returns `None` if raft-rs must get the request.
+    pub(super) fn respond_to_follower(&self, request: &raftpb::Message, now: Duration) -> Option<Message> {
+        let is_other_voter = request.from() != self.id && self.confirmed.contains_key(&request.from());
+        let are_majority =
+            is_other_voter && self.confirmed.len() <= PAIR_VOTERS_MAX || !Rule::PairIsMajority.holds();
+        let is_in_term = request.log_term() == self.published.term;
+        if !self.may_begin(now) || !are_majority || !is_in_term {
+            return None;
+        }
+        let [context] = &request.entries[..] else { return None };
+        let mut response = Message::default();
+        response.set_msg_type(MessageType::MsgReadIndexResp);
+        response.from = self.id;
+        response.to = request.from();
+        response.term = self.published.term;
+        response.index = self.published.committed;
+        response.mut_entries().push(entry_to_raft_rs(context.clone()).ok()?);
+        Some(response)
+    }
+
     pub(super) fn note_response(&mut self, response: &raftpb::Message, number: u64) {
         let is_begun = self.begun.is_some_and(|begun| (begun.first..=begun.last).contains(&number));
         if is_begun
@@ -143,8 +187,18 @@ impl ReadRounds {
     }
 }
 
+/// Adds a follower's present term to its own MsgReadIndex. Raft refuses a term in the usual field of that message.
+pub(super) const fn state_term(request: &mut Message, term: u64) {
+    request.log_term = term;
+}
+
+/// True if the [`SharedReads`](super::shared_reads::SharedReads) should get this message before the raft thread does.
+pub(crate) fn is_for_reads(message: &raftpb::Message) -> bool {
+    message.is(raftpb::MessageType::MsgReadIndex) || round_of(message).is_some()
+}
+
 /// The number of the round to which a heartbeat or its response belongs.
-pub(crate) fn round_of(message: &raftpb::Message) -> Option<u64> {
+pub(super) fn round_of(message: &raftpb::Message) -> Option<u64> {
     use raftpb::MessageType::{MsgHeartbeat, MsgHeartbeatResp};
     let context: [u8; ROUND_CONTEXT_BYTES] = message.context().try_into().ok()?;
     (message.is(MsgHeartbeat) || message.is(MsgHeartbeatResp)).then_some(u64::from_le_bytes(context))
@@ -242,6 +296,29 @@ mod tests {
                 .and_then(|it| round_of(&from_raft_rs(it).ok()?))
         };
         assert_eq!([1, 2, 3].map(responds), [None, Some(5), None]);
+    }
+
+    #[test]
+    fn only_a_voter_in_the_same_term_that_completes_a_majority_gets_its_read_index_at_once() {
+        let read_index = |leader: &ReadRounds, from, term| {
+            let mut request = Message { from, ..Message::default() };
+            request.set_msg_type(MessageType::MsgReadIndex);
+            request.mut_entries().push(Default::default());
+            state_term(&mut request, term);
+            let request = from_raft_rs(request).expect("etcd has it");
+            leader.respond_to_follower(&request, NOW).map(|response| response.index)
+        };
+        let mut leader = leader();
+        leader.set_voters(1..=4);
+        assert_eq!(read_index(&leader, 2, 2), None);
+        leader.set_voters(1..=3);
+        assert_eq!([0, 1, 2, 3].map(|term| read_index(&leader, 2, term)), [None, None, Some(7), None]);
+        assert_eq!([1, 3, 4].map(|from| read_index(&leader, from, 2)), [None, Some(7), None]);
+        leader.publish(PublishedState { may_confirm: false, ..published(2, 7) });
+        assert_eq!(read_index(&leader, 2, 2), None);
+        leader.publish(published(2, 7));
+        leader.set_voters(2..=3);
+        assert_eq!(read_index(&leader, 2, 2), None, "the leader is no voter");
     }
 
     #[test]

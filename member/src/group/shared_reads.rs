@@ -11,7 +11,7 @@ use std::time::Duration;
 use raft::eraftpb::Message;
 use raftring::raftpb::{self, MessageType};
 
-use super::read_rounds::{PublishedState, ReadRounds};
+use super::read_rounds::{PublishedState, ReadRounds, round_of};
 use super::reads::{RETRY, Reader, Reads};
 use crate::apply::work::{Read, Work};
 use crate::pending::Reply;
@@ -79,13 +79,12 @@ impl<S: StateMachine> SharedReads<S> {
         Ok(self.begin_round(now))
     }
 
-    /// Takes a message of the round with this number. Returns `None` if the raft thread must get the message.
-    pub(crate) fn receive(
-        &mut self,
-        message: &raftpb::Message,
-        number: u64,
-        now: Duration,
-    ) -> Option<Vec<Message>> {
+    /// Takes a message of a round, or a follower's request for a read index. Returns `None` if the raft thread must get the message.
+    pub(crate) fn receive(&mut self, message: &raftpb::Message, now: Duration) -> Option<Vec<Message>> {
+        if message.is(MessageType::MsgReadIndex) {
+            return self.rounds.respond_to_follower(message, now).map(|response| vec![response]);
+        }
+        let number = round_of(message)?;
         if message.is(MessageType::MsgHeartbeat) {
             return self.rounds.respond(message, number).map(|response| vec![response]);
         }

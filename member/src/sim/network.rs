@@ -23,7 +23,7 @@ use crate::disk::{Checksum, check_room};
 use crate::error::lock;
 use crate::group::batch_outcome::{BATCH_TIMEOUT, outcome_of, outcome_of_unsent};
 use crate::group::ports::Input;
-use crate::group::read_rounds::round_of;
+use crate::group::read_rounds::is_for_reads;
 use crate::group::reads::Reader;
 use crate::shards::router::Respond;
 use crate::snapshot::snapshot_file;
@@ -486,11 +486,11 @@ impl<C: Cluster> World<'_, C> {
         let now = self.elapsed();
         let machine = &mut self.machines[at];
         // The I/O thread runs even while the raft thread is paused. In earlier releases it responds to no read round.
-        let is_for_io_thread =
-            !(machine.config.protocol == FIRST_PROTOCOL && message.is(MessageType::MsgHeartbeat));
+        let is_for_io_thread = is_for_reads(&message)
+            && (machine.config.protocol != FIRST_PROTOCOL || message.is(MessageType::MsgHeartbeatResp));
         let process = machine.process.as_ref().expect("the process runs");
-        let receive = |round| lock(&process.shared_reads).receive(&message, round, now);
-        if let Some(messages) = round_of(&message).filter(|_| is_for_io_thread).and_then(receive) {
+        let receive = || lock(&process.shared_reads).receive(&message, now);
+        if let Some(messages) = is_for_io_thread.then(receive).flatten() {
             self.counts.round_messages += 1;
             return process.send_for_round(messages);
         }

@@ -8,7 +8,7 @@ use super::shared::Shared;
 use crate::StateMachine;
 use crate::apply::work::Read;
 use crate::error::lock;
-use crate::group::read_rounds::round_of;
+use crate::group::read_rounds::is_for_reads;
 
 impl<S: StateMachine> Shared<S> {
     /// Adds a read to a read round. Returns the read as the error if the raft thread must handle it instead.
@@ -20,8 +20,10 @@ impl<S: StateMachine> Shared<S> {
 
     /// Handles a message of a read round. Returns false if the raft thread must get the message instead.
     fn take_for_round(&self, message: &Message) -> bool {
-        let Some(round) = round_of(message) else { return false };
-        let received = lock(&self.shared_reads).receive(message, round, self.began.elapsed());
+        if !is_for_reads(message) {
+            return false;
+        }
+        let received = lock(&self.shared_reads).receive(message, self.began.elapsed());
         let Some(messages) = received else { return false };
         self.send_for_round(messages);
         true

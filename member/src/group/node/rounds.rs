@@ -12,7 +12,7 @@ use super::Node;
 use crate::apply::work::{Caller, Work};
 use crate::group::log::Log;
 use crate::group::raft_state::Action;
-use crate::group::read_rounds::round_of;
+use crate::group::read_rounds::{round_of, state_term};
 use crate::group::wish::Cause;
 use crate::group::{conf_change_checks, url_changes, validate};
 use crate::rules::Rule;
@@ -64,9 +64,15 @@ impl<S: StateMachine> raft_rs::Member for Node<S> {
             MessageType::MsgProp => Ok(()),
             MessageType::MsgApp => match validate::screen_append(&self.state, message, !self.takes_entries())
             {
-                Some(append) => self.step_raft(append),
+                Some(append) => self.step_append(append),
                 None => Ok(()),
             },
+            MessageType::MsgReadIndexResp => {
+                if message.term() > 0 && message.term() == self.state.raft.raft.term {
+                    self.last_read_index = (message.term(), message.index());
+                }
+                self.step_raft(message)
+            }
             _ => self.step_raft(message),
         }
     }
@@ -173,6 +179,17 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
+    /// A read index can overtake the append with its entry. That append has an older commit index, so the reads would wait for the
+    /// next heartbeat.
+    fn step_append(&mut self, append: raftpb::Message) -> Result<(), Failure> {
+        self.step_raft(append)?;
+        let (term, index) = self.last_read_index;
+        if term == self.state.raft.raft.term && Rule::ReadIndexIsCommitted.holds() {
+            self.state.raft.raft.raft_log.maybe_commit(index, term);
+        }
+        Ok(())
+    }
+
     /// Steps a MsgSnap, or drops it if the snapshot cannot be installed now. The leader sends a dropped snapshot again.
     fn step_snapshot(&mut self, message: raftpb::Message) -> Result<(), Failure> {
         let index = message.snapshot_index();
@@ -209,6 +226,9 @@ impl<S: StateMachine> Node<S> {
                 // A leader of an earlier release ignores `is_stopping`, but does not count on a member that is behind.
                 health.is_behind |= health.is_stopping && !self.state.leader_says(NAMES_SUCCESSORS);
                 health.write(message);
+            }
+            eraftpb::MessageType::MsgReadIndex if message.from == self.state.id() => {
+                state_term(message, self.state.raft.raft.term);
             }
             eraftpb::MessageType::MsgAppend if !message.entries.is_empty() => {
                 let progress = self.state.raft.raft.prs().get(message.to);

@@ -8,7 +8,6 @@ use loom::thread;
 use raftring::raft_rs::from_raft_rs;
 
 use super::*;
-use crate::group::read_rounds::round_of;
 
 const NOW: Duration = Duration::ZERO;
 
@@ -115,8 +114,7 @@ impl Cluster {
         };
         for shared_reads in [&self.follower, &self.leader] {
             let Some(Ok(message)) = messages.into_iter().next().map(from_raft_rs) else { return };
-            let number = round_of(&message).expect("a message of a round");
-            messages = lock(shared_reads).receive(&message, number, NOW).unwrap_or_default();
+            messages = lock(shared_reads).receive(&message, NOW).unwrap_or_default();
         }
     }
 }

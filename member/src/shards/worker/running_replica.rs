@@ -17,7 +17,7 @@ use crate::error::lock;
 use crate::group::expectation::Expectation;
 use crate::group::node::Node;
 use crate::group::ports::{Input, Ports};
-use crate::group::read_rounds::round_of;
+use crate::group::read_rounds::is_for_reads;
 use crate::group::resource_limits::{DiskTrouble, Footprint};
 use crate::group::shared_reads::SharedReads;
 use crate::group::time::Now;
@@ -285,13 +285,15 @@ impl<S: Sharded> RunningReplica<S> {
 
     /// Does what the I/O thread of a `Member` does for a read round. Returns false if the node must get the message.
     fn handle_read_round(&mut self, message: &Message, now: Now) -> bool {
-        let Some(number) = round_of(message) else { return false };
-        let Some(responses) = lock(&self.shared_reads).receive(message, number, now.elapsed) else {
+        if !is_for_reads(message) {
+            return false;
+        }
+        let Some(responses) = lock(&self.shared_reads).receive(message, now.elapsed) else {
             return false;
         };
         self.driver.hold_messages(responses);
         // The reads that the message has confirmed reach the applier only through the node.
-        if Rule::ReadRoundGetsItsTurn.holds() {
+        if message.is(MessageType::MsgHeartbeatResp) && Rule::ReadRoundGetsItsTurn.holds() {
             self.expectation = None;
         }
         true

@@ -12,6 +12,7 @@ mod clients;
 mod differences;
 mod faults;
 mod files;
+mod follower_reads;
 mod late;
 mod liveness;
 mod mishaps;

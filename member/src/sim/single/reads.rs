@@ -17,7 +17,7 @@ use crate::wire::version::FIRST_PROTOCOL;
 
 impl World<'_> {
     /// Returns true if a read that begins now is answered within `time`.
-    fn serves_read(&mut self, at: usize, time: u64) -> bool {
+    pub(super) fn serves_read(&mut self, at: usize, time: u64) -> bool {
         let before = self.next_number();
         self.soon(1, at, Event::Own(ReadAtOnce));
         self.pass(time);
