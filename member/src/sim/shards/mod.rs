@@ -47,6 +47,7 @@ mod state;
 mod submits;
 mod sweeps;
 mod threads;
+mod waves;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -92,6 +93,8 @@ struct WithShards {
     workers: usize,
     /// Only the shards below this number get calls.
     busy_shards: u16,
+    /// The time that a worker counts for each of its turns. The clock does not advance by it.
+    turn_time: u64,
 
     root: RootHistory,
     histories: Vec<History>,
