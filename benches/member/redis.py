@@ -1,10 +1,11 @@
 #!/usr/bin/env python3
-"""Measures SET of the Redis example on three members, beside Redis with `appendfsync always` and three etcd members.
+"""Measures SET and GET of the Redis example on three members, beside Redis with `appendfsync always` and three etcd members.
 
 It builds the example, and needs redis-benchmark. Without redis-server, or without Go for etcd, it leaves that row out.
 """
 
 import argparse
+import csv
 import os
 import re
 import shutil
@@ -25,7 +26,10 @@ HOST = "127.0.59.10"
 CLIENTS = 50
 PIPELINE = 16
 VALUE_BYTES = 256
-KEYS = 85_000
+# Most writes add a key. Reads go to the first keys, nearly all of which exist.
+WRITTEN_KEYS = 10_000_000
+READ_KEYS = 85_000
+LOAD_SECONDS_MAX = 1_200
 START_SECONDS_MAX = 300
 # Shards elect and spread their leaders during the first load.
 WARMUP_SECONDS = 12
@@ -35,13 +39,32 @@ ROUNDS_MIN = 5
 Process = subprocess.Popen[bytes]
 
 
+@dataclass(frozen=True)
+class Load:
+    command: str
+    keys: int
+    clients: int = CLIENTS
+    pipeline: int = PIPELINE
+    # The load runs for this share of `--seconds`.
+    share: float = 1
+
+
+SET = Load("set", WRITTEN_KEYS)
+GET = Load("get", READ_KEYS, share=0.25)
+LOADS = [SET, GET, Load("get", READ_KEYS, 1, 1, share=0.125), Load("set", WRITTEN_KEYS, 1, 1, share=0.125)]
+
+
 @dataclass
 class Result:
     rate: float
-    # The CPU time of all servers for one write.
+    # The CPU time of all servers for one call.
     cpu_micros: float
-    # What one server sends to the disk for one write.
-    disk_bytes: float | None
+    p50_micros: float | None = None
+    # What one server sends to the disk for one call.
+    disk_bytes: float | None = None
+
+
+Round = dict[Load, Result]
 
 
 @contextmanager
@@ -55,7 +78,7 @@ def running(command: list[str], environment: dict[str, str]) -> Iterator[Process
 
 def client(program: str, port: int, *arguments: str) -> str:
     command = [program, "-h", HOST, "-p", str(port), *arguments]
-    return subprocess.run(command, capture_output=True, text=True, check=True, timeout=START_SECONDS_MAX).stdout
+    return subprocess.run(command, capture_output=True, text=True, check=True, timeout=LOAD_SECONDS_MAX).stdout
 
 
 def wait_for_pong(port: int) -> None:
@@ -102,37 +125,54 @@ def written_bytes(process: Process) -> int:
     return int(fields["write_bytes"])
 
 
-def load(writes: int) -> float:
-    flags = f"-t set -d {VALUE_BYTES} -r {KEYS} -c {CLIENTS} -P {PIPELINE} -n {writes} --csv"
-    row = client("redis-benchmark", 6380, *flags.split()).splitlines()[-1]
-    return float(row.split(",")[1].strip('"'))
+def send(load: Load, calls: int) -> tuple[float, float]:
+    """Returns the rate, and the p50 in microseconds."""
+    flags = f"-t {load.command} -d {VALUE_BYTES} -r {load.keys} -c {load.clients} -P {load.pipeline} -n {calls} --csv"
+    (row,) = csv.DictReader(client("redis-benchmark", 6380, *flags.split()).splitlines()[-2:])
+    return float(row["rps"]), float(row["p50_latency_ms"]) * 1e3
 
 
-def measure(servers: list[Process], warmup_seconds: float, seconds: float) -> Result:
+def write_read_keys() -> int:
+    """Random keys repeat, so three times as many writes reach 95 % of them. Returns the number of writes."""
+    send(Load("set", READ_KEYS), 3 * READ_KEYS)
+    return 3 * READ_KEYS
+
+
+def measure(servers: list[Process], load: Load, warmup_seconds: float, seconds: float) -> Result:
     warm = time.monotonic() + warmup_seconds
-    rate = load(20_000)
+    trial_calls = 400 * load.clients
+    rate, _ = send(load, trial_calls)
     while time.monotonic() < warm:
-        rate = load(20_000)
-    writes = round(rate * seconds)
+        rate, _ = send(load, trial_calls)
+    calls = round(rate * seconds * load.share)
     cpu = sum(map(cpu_seconds, servers))
     written = sum(map(written_bytes, servers))
-    rate = load(writes)
+    rate, p50 = send(load, calls)
     cpu = sum(map(cpu_seconds, servers)) - cpu
     written = sum(map(written_bytes, servers)) - written
-    return Result(rate, cpu / writes * 1e6, written / writes / len(servers))
+    return Result(rate, cpu / calls * 1e6, p50, written / calls / len(servers))
 
 
-def measure_example(program: Path, shards: int, seconds: float, directory: Path) -> Result:
+def measure_example(program: Path, shards: int, fill_mb: int, seconds: float, directory: Path) -> Round:
+    """The first round fills the cluster, and the later ones start it again."""
+    is_new = not any(directory.iterdir())
     with example(program, shards, directory) as members:
-        return measure(members, WARMUP_SECONDS, seconds)
+        if is_new:
+            send(SET, max(1, fill_mb * 1_000_000 // VALUE_BYTES - write_read_keys()))
+        return {load: measure(members, load, WARMUP_SECONDS if load == SET and not is_new else 0, seconds) for load in LOADS}
 
 
-def measure_redis(seconds: float, directory: Path) -> Result:
-    flags = ["--bind", HOST, "--port", "6380", "--protected-mode", "no", "--dir", str(directory)]
+def measure_redis(seconds: float, directory: Path) -> Round:
+    """Redis keeps all keys in memory, so each round begins without them."""
+    flags = ["--bind", HOST, "--port", "6380", "--protected-mode", "no"]
     durability = ["--appendonly", "yes", "--appendfsync", "always", "--save", ""]
-    with running(["redis-server", *flags, *durability], {}) as server:
+    with (
+        tempfile.TemporaryDirectory(dir=directory) as data,
+        running(["redis-server", "--dir", data, *flags, *durability], {}) as server,
+    ):
         wait_for_pong(6380)
-        return measure([server], 1, seconds)
+        write_read_keys()
+        return {load: measure([server], load, 0, seconds) for load in LOADS}
 
 
 def build_etcd() -> None:
@@ -140,19 +180,21 @@ def build_etcd() -> None:
         subprocess.run(["go", "build", "-o", TARGET / name, package], cwd=ROOT / "perf/rivals/go-writes", check=True)
 
 
-def measure_etcd(seconds: float, directory: Path) -> Result:
-    """etcd gets as many writes in flight, through its own client."""
-    flags = f"--clients {CLIENTS * PIPELINE} --value-size {VALUE_BYTES} --rounds 1 --duration {seconds}s".split()
-    command = [str(TARGET / "go-writes"), "--etcd", f"etcd={TARGET}/etcd-3.6", "--dir", str(directory), *flags]
-    output = subprocess.run(command, capture_output=True, text=True, check=True).stdout
-    fields = dict(re.findall(r"(\w+)=([\d.]+)", output))
-    return Result(float(fields["writes_per_s"]), float(fields["server_cpu_us_per_write"]), None)
+def measure_etcd(seconds: float, directory: Path) -> Round:
+    """etcd gets as many calls in flight, through its own client."""
+    results = {}
+    for load, mode in (SET, []), (GET, ["--reads"]):
+        flags = f"--clients {CLIENTS * PIPELINE} --value-size {VALUE_BYTES} --rounds 1 --duration {seconds * load.share}s".split()
+        command = [str(TARGET / "go-writes"), "--etcd", f"etcd={TARGET}/etcd-3.6", "--dir", str(directory), *flags, *mode]
+        output = subprocess.run(command, capture_output=True, text=True, check=True).stdout
+        fields = dict(re.findall(r"(\w+)=([\d.]+)", output))
+        results[load] = Result(float(fields["writes_per_s"]), float(fields["server_cpu_us_per_write"]))
+    return results
 
 
 def print_footprint(program: Path, directory: Path) -> None:
     with example(program, 1024, directory) as members:
-        # Random keys repeat, so three times as many writes reach 95 % of them.
-        load(3 * KEYS)
+        write_read_keys()
         keys = int(client("redis-cli", 6380, "dbsize"))
         descriptors = max(len(os.listdir(f"/proc/{member.pid}/fd")) for member in members)
         usage = subprocess.run(["du", "-sm", directory / "0/database", directory / "0"], capture_output=True, text=True, check=True)
@@ -167,51 +209,67 @@ def spread(values: list[float]) -> str:
     return f"{statistics.median(values):,.0f} ({min(values):,.0f}-{max(values):,.0f})"
 
 
-def ratio(own: list[Result], other: list[Result]) -> str:
-    """Divides the rates within each round. The ratio is unclear unless the same system wins every round."""
-    ratios = [dividend.rate / divisor.rate for dividend, divisor in zip(own, other, strict=True)]
+def ratio(own: list[float], other: list[float]) -> str:
+    """Divides the figures within each round. The ratio is unclear unless the same system wins every round."""
+    ratios = [dividend / divisor for dividend, divisor in zip(own, other, strict=True)]
     is_ranked = len(ratios) >= ROUNDS_MIN and (min(ratios) > 1 or max(ratios) < 1)
     return f"{statistics.median(ratios):.2f} x [{min(ratios):.2f}..{max(ratios):.2f}]{'' if is_ranked else ' unclear'}"
+
+
+def print_table(load: Load, rounds: dict[str, list[Round]], own_names: list[str]) -> None:
+    """The ratios are those of the rates, and with one client those of the p50."""
+    results = {name: [each[load] for each in own] for name, own in rounds.items() if load in own[0]}
+    rates = {name: [result.rate for result in own] for name, own in results.items()}
+    p50s = {name: [result.p50_micros for result in own if result.p50_micros] for name, own in results.items()}
+    compared = p50s if load.clients == 1 else rates
+    title = f"{load.command.upper()}, {load.clients * load.pipeline} in flight"
+    heads = "".join(f"{name + ' / this':>32}" for name in own_names)
+    print(f"\n{title:22}{'calls/s':>28}{'p50, us':>28}{'CPU us for each':>22}{'bytes to one disk':>26}{heads}")
+    for name, own in results.items():
+        cpu = spread([result.cpu_micros for result in own])
+        disk = spread([result.disk_bytes for result in own if result.disk_bytes is not None])
+        leads = "".join(f"{'' if name == other else ratio(compared[other], compared[name]):>32}" for other in own_names)
+        print(f"{name:22}{spread(rates[name]):>28}{spread(p50s[name]):>28}{cpu:>22}{disk:>26}{leads}".rstrip())
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--rounds", type=int, default=ROUNDS_MIN)
-    parser.add_argument("--seconds", type=float, default=15, help="the time of each measurement")
-    parser.add_argument("--shards", type=int, default=256)
+    parser.add_argument("--seconds", type=float, default=15, help="the time of each measurement of SET")
+    parser.add_argument("--shards", type=int, nargs="+", default=[16])
+    parser.add_argument("--fill", type=int, default=200, metavar="MB", help="the values that a cluster gets before its first round")
     parser.add_argument("--beside", type=Path, metavar="PROGRAM", help="another server with the example's variables")
+    parser.add_argument("--footprint", action="store_true", help="also print the descriptors and the disk space of 1,024 shards")
     options = parser.parse_args()
 
     build = ["cargo", "build", "--release", "--locked", "--package", "raftring-redis", "--package", "raftring-ctl"]
     subprocess.run(build, cwd=ROOT, check=True)
     program = TARGET / "release/raftring-redis"
-    systems: dict[str, Callable[[Path], Result]] = {}
-    for server in filter(None, [program, options.beside]):
-        systems[str(server.name)] = partial(measure_example, server, options.shards, options.seconds)
+    systems: dict[str, Callable[[Path], Round]] = {}
+    for shards in options.shards:
+        for name, server in ("example", program), ("beside", options.beside):
+            if server:
+                systems[f"{name}, {shards} shards"] = partial(measure_example, server, shards, options.fill, options.seconds)
     if shutil.which("redis-server"):
         systems["redis-server, one"] = partial(measure_redis, options.seconds)
     if shutil.which("go"):
         build_etcd()
         systems["etcd 3.6"] = partial(measure_etcd, options.seconds)
 
-    results: dict[str, list[Result]] = {name: [] for name in systems}
-    order = deque(systems.items())
-    for _ in range(options.rounds):
-        for name, system in order:
-            with tempfile.TemporaryDirectory(dir=TARGET) as directory:
-                results[name].append(system(Path(directory)))
-            print(name, results[name][-1], flush=True)
-        order.rotate(-1)
-    print("\nThe example uses mimalloc. The other servers use the allocators that they were built with.")
-    print(f"{'':20}{'writes/s':>28}{'CPU us for each':>22}{'bytes to one disk':>26}  example / this")
-    for name, rounds in results.items():
-        rates = spread([result.rate for result in rounds])
-        cpu = spread([result.cpu_micros for result in rounds])
-        disk = spread([result.disk_bytes for result in rounds if result.disk_bytes is not None])
-        lead = "" if name == program.name else ratio(results[program.name], rounds)
-        print(f"{name:20}{rates:>28}{cpu:>22}{disk:>26}  {lead}".rstrip())
-    with tempfile.TemporaryDirectory(dir=TARGET) as directory:
-        print_footprint(program, Path(directory))
+    rounds: dict[str, list[Round]] = {name: [] for name in systems}
+    with tempfile.TemporaryDirectory(dir=TARGET) as parent:
+        order = deque((name, system, Path(tempfile.mkdtemp(dir=parent))) for name, system in systems.items())
+        for _ in range(options.rounds):
+            for name, system, directory in order:
+                rounds[name].append(system(directory))
+                print(name, *rounds[name][-1].values(), sep="\n    ", flush=True)
+            order.rotate(-1)
+        print("\nThe example uses mimalloc. The other servers use the allocators that they were built with.")
+        for load in LOADS:
+            print_table(load, rounds, [name for name in systems if name.startswith("example")])
+        if options.footprint:
+            print_footprint(program, Path(parent))
 
 
-main()
+if __name__ == "__main__":
+    main()

@@ -18,7 +18,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     let port = own.rsplit(':').next().unwrap_or_default();
     let url = |arg: String| if arg.contains(':') { arg } else { format!("http://localhost:{arg}") };
     let config = Config::new("names", url(own.clone()), env::args().skip(2).map(url)).with_env()?;
-    let shards = Shards::open(format!("names-{port}"), config, Layout::spread(64, 3), |_shard, _dir| Ok(Names::default()))?;
+    let shards = Shards::open(format!("names-{port}"), config, Layout::spread(16, 3), |_shard, _dir| Ok(Names::default()))?;
     for line in io::stdin().lines() {
         let line = line?;
         let answer = match line.strip_prefix('?') {

@@ -3,8 +3,8 @@
 #
 #   run.sh [DIRECTORY]    keeps their data and logs there; by default in a temporary directory that is deleted at the end
 #
-# HOST_ADDRESS is the address to listen on (127.0.0.1). PROGRAMS is a directory in which raftring-redis and raftring-ctl are built
-# already.
+# HOST_ADDRESS is the address to listen on (127.0.0.1), and KV_SHARDS the number of shards of a new cluster (16). PROGRAMS is a
+# directory in which raftring-redis and raftring-ctl are built already.
 set -euo pipefail
 
 root=$(realpath "$(dirname "$(realpath "$0")")/../../..")
@@ -28,6 +28,11 @@ trap stop EXIT
 trap 'exit 0' INT TERM
 
 mkdir -p "$dir"
+# The number of shards never changes. A cluster without this file has the server's default.
+[ -e "$dir/1" ] || echo "${KV_SHARDS:-16}" >"$dir/shards"
+if [ -e "$dir/shards" ]; then
+    export KV_SHARDS=${KV_SHARDS:-$(<"$dir/shards")}
+fi
 host=${HOST_ADDRESS:-127.0.0.1}
 export KV_CLUSTER=redis KV_MEMBERS=http://$host:2381,http://$host:2382,http://$host:2383
 export RAFTRING_ENDPOINTS=$KV_MEMBERS

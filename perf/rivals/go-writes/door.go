@@ -20,6 +20,8 @@ const putTimeout = 10 * time.Second
 // applied.
 type door interface {
 	put(key, value string) error
+	// get is a linearizable read.
+	get(key string) error
 	leads() (bool, error)
 	close()
 }
@@ -51,6 +53,11 @@ func openHTTPDoor(address string) door {
 
 func (d *httpDoor) put(key, value string) error {
 	_, err := d.ask(http.MethodPut, "/kv/"+key, value)
+	return err
+}
+
+func (d *httpDoor) get(key string) error {
+	_, err := d.ask(http.MethodGet, "/kv/"+key, "")
 	return err
 }
 
@@ -109,6 +116,13 @@ func (d *etcdDoor) put(key, value string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), putTimeout)
 	defer cancel()
 	_, err := d.client.Put(ctx, key, value)
+	return err
+}
+
+func (d *etcdDoor) get(key string) error {
+	ctx, cancel := context.WithTimeout(context.Background(), putTimeout)
+	defer cancel()
+	_, err := d.client.Get(ctx, key)
 	return err
 }
 

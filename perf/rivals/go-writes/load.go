@@ -88,7 +88,12 @@ func (l *load) client(number int, door door, histogram *hdr.Histogram) {
 		if phase == over {
 			return
 		}
-		err := door.put(fmt.Sprintf("key-%d", at%keys), value)
+		var err error
+		if l.plan.reads && at > number {
+			err = door.get(fmt.Sprintf("key-%d", number%keys))
+		} else {
+			err = door.put(fmt.Sprintf("key-%d", at%keys), value)
+		}
 		switch {
 		case err != nil:
 			l.failed.Add(1)

@@ -31,6 +31,7 @@ type plan struct {
 	duration, warmup time.Duration
 	dir              string
 	leaderOnly       bool
+	reads            bool
 	slowSync         string
 }
 
@@ -46,6 +47,7 @@ func parsePlan(args []string) (*plan, error) {
 	flags.DurationVar(&p.warmup, "warmup", 2*time.Second, "how long the load runs before")
 	flags.StringVar(&p.dir, "dir", "", "where members write; a disk, not memory")
 	flags.BoolVar(&p.leaderOnly, "leader-only", false, "all clients ask the leader, not each member in turn")
+	flags.BoolVar(&p.reads, "reads", false, "each client writes one key and then reads it; the results count reads as writes")
 	flags.StringVar(&p.slowSync, "slow-sync", "", "a library that servers load first, and that adds 1 ms to each sync")
 	if err := flags.Parse(args); err != nil {
 		return nil, err
