@@ -256,6 +256,12 @@ pub(crate) enum Rule {
     NewMemberIsNoQuicker,
     /// A leader stays if its delay has come with the leadership.
     InheritedDelayIsExcused,
+    /// A wait for the disk does not count as one that has come with the leadership.
+    SlowDiskIsNotInherited,
+    /// The waits on a link no longer count once the steady fault of its other end is over.
+    EndedFaultOfOtherIsForgotten,
+    /// The time of a write in `apply` counts even if no tick falls into it.
+    ApplyIsTimed,
     /// A voter's distance from the others does not count against its higher priority.
     PriorityOutranksDistance,
     /// A member without shards counts a voter as unreachable if that answers the echoes of other voters, and not its own.

@@ -1,4 +1,5 @@
-//! Times calls and state machines, for the metrics. No decision depends on these times, so they come from the real clock.
+//! Times calls and state machines, for the metrics and the delay. Only real threads read these times, so they come from the real
+//! clock.
 
 use std::cell::Cell;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};

@@ -21,6 +21,7 @@ const PERSISTED_TICKS: usize = 5;
 
 struct Measured {
     delay: Delay,
+    disk_wait: Duration,
     is_suspect: bool,
     /// Without shards, the number of voters to which this member has a broken link.
     cut_off: u8,
@@ -55,7 +56,12 @@ impl NodeHealthTracker {
             has_warned_of_hang: false,
             meter,
             unapplied: Unapplied::default(),
-            measured: Measured { delay: Delay::default(), is_suspect: false, cut_off: 0 },
+            measured: Measured {
+                delay: Delay::default(),
+                disk_wait: Duration::ZERO,
+                is_suspect: false,
+                cut_off: 0,
+            },
             counted: None,
             leader_priority,
             has_tls,
@@ -86,13 +92,21 @@ impl NodeHealthTracker {
         let counts_links = self.counted.is_none() && Rule::EchoFindsBrokenLink.holds();
         let cut_off =
             if counts_links { meter.cut_off_members(state.tick * ELECTION_TICKS as u32).count() } else { 0 };
-        self.measured =
-            Measured { delay: delay.rounded(), is_suspect: meter.is_suspect(), cut_off: cut_off as u8 };
+        self.measured = Measured {
+            delay: delay.rounded(),
+            disk_wait: meter.disk_wait(),
+            is_suspect: meter.is_suspect(),
+            cut_off: cut_off as u8,
+        };
     }
 
     /// True if the member with this node is too new to count as quicker than this member.
     pub(super) fn is_too_new(&self, state: &RaftState, id: u64) -> bool {
         lock(&self.meter).is_too_new(state.membership.home_of(id), state.membership.home_of(state.id()))
+    }
+
+    pub(super) const fn disk_wait(&self) -> Duration {
+        self.measured.disk_wait
     }
 
     pub(super) const fn is_suspect(&self) -> bool {

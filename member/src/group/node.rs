@@ -360,9 +360,9 @@ impl<S: StateMachine> Node<S> {
 
         let hang_ticks = self.snapshots.checkpoints().hang_ticks(&self.state);
         let own = self.health();
-        let is_too_new = &|id| self.health_tracker.is_too_new(&self.state, id);
-        let followers = Followers { hang_ticks, await_snapshot: self.has_snapshot_to_send(), is_too_new };
-        let step = self.leadership.tick(&self.state, own, followers, self.placement.target(&self.state));
+        let followers = Followers { hang_ticks, await_snapshot: self.has_snapshot_to_send() };
+        let target = self.placement.target(&self.state);
+        let step = self.leadership.tick(&self.state, own, &self.health_tracker, followers, target);
         self.move_leadership(step);
         if !self.placement.has_lost_voter(&self.state) {
             self.act(changes::next_change(&self.state, own));

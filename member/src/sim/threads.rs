@@ -221,6 +221,9 @@ impl<C: Cluster> World<'_, C> {
         let count =
             first_write.filter(|_| machine.apply_time > 0).map_or(process.work.len(), |write| write + 1);
         machine.applier_until = self.now + machine.apply_time;
+        if first_write.is_some() {
+            lock(&process.meter).note_apply(Duration::from_micros(machine.apply_time));
+        }
         let mut outcomes = Vec::new();
         let result = applier.run(process.work.drain(..count), &dir, |outcome| outcomes.push(outcome));
         let result = result.map(|applier| process.applier = Some(applier));

@@ -11,6 +11,7 @@ use super::shared::Shared;
 use crate::error::lock;
 use crate::group::obstacle::MoveObstacle;
 use crate::group::view::{ShardHealth, View};
+use crate::stopwatch::WorkDone;
 use crate::{Problem, StateMachine};
 
 /// The time between two log lines about a long transfer or restore.
@@ -33,12 +34,17 @@ pub(super) struct Meter {
     /// The last sum of the shards, and when the next one is due.
     shard_load: Load,
     next_sum: Duration,
+    /// What the state machines had done at the last report with new writes.
+    timed: WorkDone,
 }
 
 impl Meter {
     pub(super) fn report<S: StateMachine>(&mut self, transport: &Transport, view: &View, shared: &Shared<S>) {
         self.transfers.retain(|transfer| transfer.outcome().is_none());
         let load = self.load(view, shared);
+        if let Some(took) = self.time_of_write(load.done) {
+            lock(&shared.meter).note_apply(took);
+        }
         shared.work.report(levels_of(&load, shared));
         let mut storage = MemberStorage::default();
         storage.log_bytes = view.log_bytes;
@@ -71,6 +77,14 @@ impl Meter {
         if view.is_restoring {
             slog::info!(logger, "restoring a snapshot: {} bytes are left", storage.unrestored_bytes);
         }
+    }
+
+    /// The mean time that the latest writes have taken in `apply`, if there are new ones.
+    fn time_of_write(&mut self, done: WorkDone) -> Option<Duration> {
+        let writes = u32::try_from(done.writes.saturating_sub(self.timed.writes)).unwrap_or(u32::MAX);
+        let mean = done.apply_time.saturating_sub(self.timed.apply_time).checked_div(writes)?;
+        self.timed = done;
+        Some(mean)
     }
 
     /// The state machine of a root group is not the application's, so only its backlog counts.

@@ -12,6 +12,7 @@ use raftring::RequestError;
 use super::comparison::MARGIN;
 use super::recent_waits::{Percentiles, RecentWaits, STALL_SLOTS_MAX, Slots, WAIT_MAX};
 use crate::limits::RECENT_TICKS;
+use crate::rules::Rule;
 use crate::wire::echo::{EchoRequest, EchoResponse};
 use crate::wire::health::Delay;
 use crate::wire::membership::Membership;
@@ -24,6 +25,9 @@ const IDLE_SLOTS: u32 = 30;
 
 /// A new link gets an echo at each tick until it has answered this many, so that one slow round trip is not taken for its distance.
 const FIRST_ANSWERS: u32 = 5;
+
+/// This many slow answers in a row are a steady fault, and no jitter.
+const STEADY_ANSWERS: u32 = 10;
 
 /// The echoes of one tick.
 pub(crate) struct Round {
@@ -55,6 +59,8 @@ struct Measured {
     response: Option<EchoResponse>,
     answered_at: Duration,
     answers: u32,
+    /// How many of the last answers were slow, in a row.
+    slow_answers: u32,
     distance: Duration,
     last_excess: Duration,
     excesses: RecentWaits,
@@ -64,6 +70,22 @@ impl Measured {
     /// A long link has more jitter, so half of its distance is tolerated.
     fn excess_of(&self, round_trip: Duration) -> Duration {
         round_trip.saturating_sub(self.distance * 3 / 2)
+    }
+
+    /// Forgets a steady fault when it ends, if the other member counts it as its own. Otherwise the faults of two members, one after
+    /// the other, would make the third one look as late as both.
+    fn note_excess(&mut self, excess: Duration) {
+        let is_slow = excess > MARGIN;
+        let reported = Duration::from_micros(self.response.as_ref().map_or(0, |it| it.high_micros).into());
+        let has_ended = !is_slow && self.slow_answers >= STEADY_ANSWERS;
+        if has_ended
+            && reported >= self.excesses.percentiles().high / 2
+            && Rule::EndedFaultOfOtherIsForgotten.holds()
+        {
+            self.excesses = RecentWaits::default();
+        }
+        self.slow_answers = if is_slow { self.slow_answers.saturating_add(1) } else { 0 };
+        self.last_excess = excess;
     }
 }
 
@@ -171,6 +193,7 @@ impl Links {
             response: None,
             answered_at: now,
             answers: 0,
+            slow_answers: 0,
             distance: round_trip,
             last_excess: Duration::ZERO,
             excesses: RecentWaits::default(),
@@ -179,7 +202,7 @@ impl Links {
         measured.answered_at = now;
         measured.answers = measured.answers.saturating_add(1);
         measured.distance = measured.distance.min(round_trip);
-        measured.last_excess = measured.excess_of(round_trip);
+        measured.note_excess(measured.excess_of(round_trip));
         // The ticks have filed the first slots of a longer stall already.
         if round_trip <= self.slots.length * STALL_SLOTS_MAX {
             measured.excesses.note(measured.last_excess);

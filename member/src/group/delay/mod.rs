@@ -5,7 +5,7 @@
 //! | the network | the round trip of an [echo](links), beyond the link's distance | the meter's thread and the transport |
 //! | the disk | each write of the log or the journal with its fsync, and each probe | the thread that writes |
 //! | the CPU | how late the meter's thread wakes, and how late a raft thread begins its tick | those threads |
-//! | the state machine | the age of the [oldest entry](unapplied) that is committed and not applied | each node |
+//! | the state machine | the age of the [oldest entry](unapplied) that is committed and not applied, and the time of a write in `apply` | each node, and the applier |
 //!
 //! Each kind has its [percentiles](recent_waits) over 30 s, and the delay is the longest of them. They are not added, because a pause
 //! shows in all four. The delay has three readers:
@@ -120,6 +120,14 @@ impl DelayMeter {
         self.applies.note(age);
     }
 
+    /// A write has taken this time in `apply`. The ticks of a node find every longer wait. But a follower learns of commits from
+    /// heartbeats, so its ticks may miss all writes that take less than a tick.
+    pub(crate) fn note_apply(&mut self, took: Duration) {
+        if Rule::ApplyIsTimed.holds() {
+            self.applies.note(took.min(self.slots.length));
+        }
+    }
+
     /// A group of this member commits entries.
     pub(super) fn note_load(&mut self) {
         self.urgent_until = self.slots.at(self.now) + ALERT_SLOTS;
@@ -231,6 +239,11 @@ impl DelayMeter {
             local.into_iter().fold(network.excess.max(age), Duration::max)
         };
         Delay { excess: excess.max(self.suspicion.delay()), ..network }
+    }
+
+    /// The wait for the disk, without the pauses of the process that lengthen it.
+    pub(super) const fn disk_wait(&self) -> Duration {
+        self.syncs.percentiles().high.saturating_sub(self.pauses.percentiles().high)
     }
 
     /// True while this member is late, and for a while afterwards.

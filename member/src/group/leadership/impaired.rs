@@ -9,6 +9,7 @@ use std::time::Duration;
 use super::backoff::Backoff;
 use super::inherited::InheritedDelay;
 use crate::group::delay::WINDOW_SLOTS;
+use crate::group::health::NodeHealthTracker;
 use crate::group::impairment::{has_more_faults, is_slower, least_impaired};
 use crate::group::raft_state::RaftState;
 use crate::group::wish::{Cause, Wish};
@@ -43,11 +44,11 @@ impl Impaired {
         &mut self,
         state: &RaftState,
         own: NodeHealth,
+        tracker: &NodeHealthTracker,
         sends_snapshot: bool,
-        is_too_new: impl Fn(u64) -> bool,
     ) -> Option<Wish> {
         let now = state.now.elapsed;
-        let is_excused = self.inherited.tick(state, own);
+        let is_excused = self.inherited.tick(state, own, tracker.disk_wait());
         if !state.is_leader() || !Rule::ImpairedLeaderYields.holds() {
             if std::mem::take(&mut self.has_tried) {
                 self.backoff.note_transfer(now);
@@ -57,7 +58,9 @@ impl Impaired {
         }
         let is_stuck = state.indexes_ago(ELECTION_TICKS).last > state.raft.raft.raft_log.committed;
         // A leader whose entries wait has nothing to lose, so it also tries a new member.
-        self.track_better_voters(state, own, |id| !is_excused && (is_stuck || !is_too_new(id)));
+        self.track_better_voters(state, own, |id| {
+            !is_excused && (is_stuck || !tracker.is_too_new(state, id))
+        });
         self.backoff.reset_after(state.tick * CALM_TICKS, now);
 
         // A normal transfer first sends all entries to its target. That takes too long if they wait, or if it has failed before.
@@ -121,8 +124,13 @@ fn could_take_over(state: &RaftState, id: u64) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::group::delay::DelayMeter;
     use crate::group::impairment::tests::impairment;
     use crate::wire::health::Impairment;
+
+    fn tracker(state: &RaftState) -> NodeHealthTracker {
+        NodeHealthTracker::new(state.tick, DelayMeter::shared(state.tick), false, 0)
+    }
 
     fn leader_with_all_committed() -> RaftState {
         let mut state = RaftState::leader();
@@ -144,7 +152,7 @@ mod tests {
             state.pass(1);
             state.hear(2, second);
             state.hear(3, third);
-            let wish = impaired.tick(&state, own, sends_snapshot, |_| false)?;
+            let wish = impaired.tick(&state, own, &tracker(&state), sends_snapshot)?;
             impaired.note_granted(&state);
             Some((tick, wish))
         };
@@ -181,7 +189,7 @@ mod tests {
             if !(1..40).contains(&tick) {
                 state.hear(3, health(0));
             }
-            assert_eq!(impaired.tick(&state, health(1), false, |_| false), None, "at tick {tick}");
+            assert_eq!(impaired.tick(&state, health(1), &tracker(&state), false), None, "at tick {tick}");
         }
     }
 

@@ -1,7 +1,7 @@
 //! Notices a delay that has come with the leadership, so that a group under heavy load does not flee from member to member.
 //!
 //! A late leader cannot tell its load from a fault, so it yields. If its successor then becomes as late, the load is to blame, and
-//! the successor stays.
+//! the successor stays. The followers write the same entries, so a wait for the disk never comes with the leadership.
 
 use std::time::Duration;
 
@@ -19,6 +19,9 @@ const ONSET_TICKS: u32 = 10 * ELECTION_TICKS as u32;
 /// The load has ended after this many ticks without its delay. The delay of a queue swings, and the other voters report their
 /// waits for the last leader until those have left their windows.
 const UNLOADED_TICKS: u32 = 3 * WINDOW_SLOTS as u32 / 2;
+
+/// The successor may have had a fault of its own instead. So it lets another voter try after this many ticks.
+const EXCUSED_TICKS_MAX: u32 = 20 * WINDOW_SLOTS as u32;
 
 #[derive(Default)]
 pub(super) struct InheritedDelay {
@@ -45,7 +48,7 @@ fn excess(health: NodeHealth) -> Duration {
 
 impl InheritedDelay {
     /// Returns [`Self::is_excused`].
-    pub(super) fn tick(&mut self, state: &RaftState, own: NodeHealth) -> bool {
+    pub(super) fn tick(&mut self, state: &RaftState, own: NodeHealth, disk_wait: Duration) -> bool {
         let leader = state.raft.raft.leader_id;
         if !state.is_leader() {
             let predecessor = if leader == INVALID_ID { self.predecessor } else { leader };
@@ -72,7 +75,10 @@ impl InheritedDelay {
             election.loaded_at = now;
         }
         election.is_inherited &= now < election.loaded_at + state.tick * UNLOADED_TICKS;
+        election.is_inherited &= now < election.time + state.tick * EXCUSED_TICKS_MAX;
+        let is_of_disk = disk_wait > own / 2 && Rule::SlowDiskIsNotInherited.holds();
         self.is_excused = election.is_inherited
+            && !is_of_disk
             && !is_far_longer(own, former_delay)
             && Rule::InheritedDelayIsExcused.holds();
         self.is_excused

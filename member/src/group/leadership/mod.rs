@@ -44,6 +44,7 @@ use self::impaired::Impaired;
 use self::operator::TransferCalls;
 use self::stall::Stall;
 use self::successors::{Successors, can_lead, successor};
+use super::health::NodeHealthTracker;
 use super::placement::Target;
 use super::raft_state::RaftState;
 use super::wish::{Cause, Wish};
@@ -62,15 +63,13 @@ pub(super) enum Step {
     Force(u64),
 }
 
-/// What the node knows about its followers, besides their health.
+/// What the followers need of a leader's snapshots and old entries.
 #[derive(Clone, Copy)]
-pub(super) struct Followers<'a> {
-    /// How long a follower has waited for a snapshot or old entries without any progress.
+pub(super) struct Followers {
+    /// How long a follower has waited for those without any progress.
     pub(super) hang_ticks: u64,
     /// True while a follower waits for a snapshot, or receives one.
     pub(super) await_snapshot: bool,
-    /// Returns true for a follower whose member is [too new](super::delay::DelayMeter::is_too_new) to count as quicker than this one.
-    pub(super) is_too_new: &'a dyn Fn(u64) -> bool,
 }
 
 /// A wish that is granted, and whose transfer begins when the target responds to a heartbeat.
@@ -139,12 +138,13 @@ impl Leadership {
         &mut self,
         state: &RaftState,
         own: NodeHealth,
-        followers: Followers<'_>,
+        tracker: &NodeHealthTracker,
+        followers: Followers,
         target: Option<&Target>,
     ) -> Option<Step> {
         let wishes = [
             self.stall.tick(state, own, followers.hang_ticks),
-            self.impaired.tick(state, own, followers.await_snapshot, followers.is_too_new),
+            self.impaired.tick(state, own, tracker, followers.await_snapshot),
             self.failback.tick(state, own, target).filter(|_| !self.impaired.carries_its_load()),
         ];
         let highest = wishes.into_iter().flatten().max_by_key(|wish| wish.cause)?;

@@ -1,7 +1,7 @@
 //! Passes the calls of a busy worker on in waves, so that more writes share an entry, and more queries a read index.
 //!
 //! Calls that pass one by one spread over all stages of their way, and each stage works for a few of them at a time. In waves, the
-//! Redis example has 1.2 times the rate. But waiting helps only where the CPU is the limit, so a call waits only while all of these
+//! Redis example has 1.1 times the rate. But waiting helps only where the CPU is the limit, so a call waits only while all of these
 //! hold:
 //!
 //! - Many calls have arrived in the last period, and those of the period before it are answered. A shard that hangs ends that.

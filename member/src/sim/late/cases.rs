@@ -121,6 +121,55 @@ pub(in crate::sim) fn a_restart_among_equally_slow_members_makes_none_late<C: Su
     );
 }
 
+/// A fault of the first leader ends, and begins at its successor. A slow disk does so at once, which looks like load.
+pub(in crate::sim) fn a_fault_that_moves_to_the_next_leader_makes_it_yield_too<C: Subject>(build: Build<C>) {
+    let late_packets: fn(u64) -> Lateness = |time| Lateness::Delay(Direction::Out, time);
+    for (rule, fault, lasts) in [
+        (Rule::EndedFaultOfOtherIsForgotten, late_packets, 20 * SECOND),
+        (Rule::SlowDiskIsNotInherited, Lateness::Sync, 5 * SECOND),
+    ] {
+        assert_needs(
+            rule,
+            build,
+            |_| {},
+            |world, load, first| {
+                fault(80 * MS).begin(world, first);
+                load.run(world, lasts)?;
+                let second =
+                    first_leader(world).1.filter(|at| *at != first).ok_or("the first leader stays")?;
+                fault(0).begin(world, first);
+                fault(80 * MS).begin(world, second);
+                load.run(world, 10 * SECOND)?;
+                check(first_leader(world).1.is_some_and(|at| at != first && at != second), || {
+                    world.describe()
+                })
+            },
+        );
+    }
+}
+
+/// Only the leader has clients, so the followers apply each write just after a heartbeat.
+pub(in crate::sim) fn equally_slow_states_with_few_writes_move_nothing<C: Subject>(build: Build<C>) {
+    assert_needs(
+        Rule::ApplyIsTimed,
+        build,
+        |_| {},
+        |world, load, leader| {
+            let before = first_leader(world);
+            *load = Load::new(SEED, vec![leader], 2, 16);
+            load.hot_percent = 100;
+            for time in [35 * MS, 60 * MS] {
+                for at in 0..3 {
+                    Lateness::Apply(time).begin(world, at);
+                }
+                load.run(world, 60 * SECOND)?;
+                check(first_leader(world) == before && C::problems(world).is_empty(), || world.describe())?;
+            }
+            Ok(())
+        },
+    );
+}
+
 pub(in crate::sim) fn a_distant_member_leads_if_it_is_preferred<C: Subject>(build: Build<C>) {
     let prepare = |world: &mut World<'_, C>| {
         prefer_first(world);

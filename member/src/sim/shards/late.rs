@@ -109,3 +109,15 @@ fn a_distant_member_leads_if_it_is_preferred() {
 fn a_leader_that_cannot_even_yield_is_replaced() {
     assert_eq!(cases::replace_leader_that_cannot_even_yield(spread), Ok(()));
 }
+
+#[test]
+#[ignore = "long"]
+fn a_fault_that_moves_to_the_next_leader_makes_it_yield_too() {
+    cases::a_fault_that_moves_to_the_next_leader_makes_it_yield_too(everywhere);
+}
+
+#[test]
+#[ignore = "long"]
+fn equally_slow_states_with_few_writes_move_nothing() {
+    cases::equally_slow_states_with_few_writes_move_nothing(everywhere);
+}

@@ -415,6 +415,10 @@ impl World<'_> {
         self.history_of(at, shard).entries(&work)?;
         // The task has waited for its first entry, and the next task waits for the others.
         let entries = work.iter().filter(|work| matches!(work, Work::Apply(..))).count() as u64;
+        if entries > 0 {
+            let took = Duration::from_micros(self.machines[at].apply_time);
+            lock(self.router(at).registry().meter()).note_apply(took);
+        }
         let machine = &mut self.machines[at];
         if machine.apply_time > 0 {
             let until = self.now + entries.saturating_sub(1) * machine.apply_time;

@@ -101,3 +101,9 @@ fn a_leader_that_cannot_even_yield_is_replaced() {
 fn both_ends_of_a_broken_link_follow_and_name_it() {
     cases::both_ends_of_a_broken_link_follow_and_name_it(build);
 }
+
+#[test]
+#[ignore = "long"]
+fn a_fault_that_moves_to_the_next_leader_makes_it_yield_too() {
+    cases::a_fault_that_moves_to_the_next_leader_makes_it_yield_too(build);
+}
