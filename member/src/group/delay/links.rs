@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use raftring::RequestError;
 
-use super::comparison::MARGIN;
+use super::comparison::{MARGIN, is_far_longer};
 use super::recent_waits::{Percentiles, RecentWaits, STALL_SLOTS_MAX, Slots, WAIT_MAX};
 use crate::limits::RECENT_TICKS;
 use crate::rules::Rule;
@@ -26,7 +26,7 @@ const IDLE_SLOTS: u32 = 30;
 /// A new link gets an echo at each tick until it has answered this many, so that one slow round trip is not taken for its distance.
 const FIRST_ANSWERS: u32 = 5;
 
-/// This many slow answers in a row are a steady fault, and no jitter.
+/// A link has a steady fault after this many [slow answers](Measured::slow_answers).
 const STEADY_ANSWERS: u32 = 10;
 
 /// The echoes of one tick.
@@ -39,6 +39,8 @@ pub(super) struct Links {
     slots: Slots,
     by_member: BTreeMap<u64, Link>,
     last_round: Duration,
+    /// [`Self::majority_wait`] at the last tick.
+    last_majority_wait: Duration,
 }
 
 #[derive(Default)]
@@ -59,7 +61,7 @@ struct Measured {
     response: Option<EchoResponse>,
     answered_at: Duration,
     answers: u32,
-    /// How many of the last answers were slow, in a row.
+    /// How many answers since the last quick one took far longer than those of a majority. Jitter on all links does not count.
     slow_answers: u32,
     distance: Duration,
     last_excess: Duration,
@@ -74,7 +76,7 @@ impl Measured {
 
     /// Forgets a steady fault when it ends, if the other member counts it as its own. Otherwise the faults of two members, one after
     /// the other, would make the third one look as late as both.
-    fn note_excess(&mut self, excess: Duration) {
+    fn note_excess(&mut self, excess: Duration, majority_wait: Duration) {
         let is_slow = excess > MARGIN;
         let reported = Duration::from_micros(self.response.as_ref().map_or(0, |it| it.high_micros).into());
         let has_ended = !is_slow && self.slow_answers >= STEADY_ANSWERS;
@@ -84,7 +86,11 @@ impl Measured {
         {
             self.excesses = RecentWaits::default();
         }
-        self.slow_answers = if is_slow { self.slow_answers.saturating_add(1) } else { 0 };
+        if !is_slow {
+            self.slow_answers = 0;
+        } else if is_far_longer(excess, majority_wait) {
+            self.slow_answers = self.slow_answers.saturating_add(1);
+        }
         self.last_excess = excess;
     }
 }
@@ -121,7 +127,12 @@ impl Link {
 
 impl Links {
     pub(super) const fn new(slots: Slots) -> Self {
-        Self { slots, by_member: BTreeMap::new(), last_round: Duration::ZERO }
+        Self {
+            slots,
+            by_member: BTreeMap::new(),
+            last_round: Duration::ZERO,
+            last_majority_wait: Duration::ZERO,
+        }
     }
 
     pub(super) fn set_members(&mut self, own: u64, membership: &Membership) {
@@ -141,6 +152,7 @@ impl Links {
             }
             measured.excesses.file(self.slots, now);
         }
+        self.last_majority_wait = self.majority_wait(|it| it.high, now);
     }
 
     /// True if the last echo of some link was slow, or an echo is overdue.
@@ -202,7 +214,7 @@ impl Links {
         measured.answered_at = now;
         measured.answers = measured.answers.saturating_add(1);
         measured.distance = measured.distance.min(round_trip);
-        measured.note_excess(measured.excess_of(round_trip));
+        measured.note_excess(measured.excess_of(round_trip), self.last_majority_wait);
         // The ticks have filed the first slots of a longer stall already.
         if round_trip <= self.slots.length * STALL_SLOTS_MAX {
             measured.excesses.note(measured.last_excess);
