@@ -134,6 +134,8 @@ fn each_panel_has_changing_data_under_a_sharded_load_with_a_move() {
     };
     under_load(load, || {
         panels.refresh_until("writes", |it| it.has_nonzero("rate(raftring_member_applied_writes_total[5s])"));
+        // Only the new member changes this panel, so it must have shown the others first.
+        panels.refresh_until("the first members", |it| !it.shown["Ids and URLs"].is_empty());
         let new = start(3..4);
         panels.refresh_until("a move", |it| {
             it.has_nonzero("max_over_time(raftring_member_snapshot_unsent_bytes[1m])")
