@@ -118,7 +118,9 @@ fn each_panel_has_changing_data_under_a_sharded_load_with_a_move() {
 
     let start = |members| {
         start_with(&site, "", members, Layout::spread(4, 3), |_, config| {
-            config.move_bytes_per_second = 256 << 10
+            config.move_bytes_per_second = 256 << 10;
+            // The last calls have no majority, and the stop at the end waits for them.
+            config.timeout = Duration::from_secs(30);
         })
     };
     let mut members = start(0..3);
