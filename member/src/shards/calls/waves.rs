@@ -1,8 +1,8 @@
 //! Passes the calls of a busy worker on in waves, so that more writes share an entry, and more queries a read index.
 //!
 //! Calls that pass one by one spread over all stages of their way, and each stage works for a few of them at a time. In waves, the
-//! Redis example has 1.1 times the rate. But waiting helps only where the CPU is the limit, so a call waits only while all of these
-//! hold:
+//! Redis example has 1.1 times the rate with 256 shards, and 1.04 times with 16. But waiting helps only where the CPU is the limit,
+//! so a call waits only while all of these hold:
 //!
 //! - Many calls have arrived in the last period, and those of the period before it are answered. A shard that hangs ends that.
 //! - Many calls are *open*: they have passed, and have no answer yet. The waiting calls do not far outnumber them.
