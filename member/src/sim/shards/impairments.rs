@@ -56,9 +56,15 @@ impl Impairment {
         }
     }
 
-    /// False if the health may be silent about this impairment. A machine may have no replica that could fail.
-    const fn must_be_named(self) -> bool {
-        !matches!(self, Self::DegradedLink(..) | Self::FailedReplica(..))
+    /// True if these problems, which follow from this impairment, say enough about it.
+    fn is_named_by(self, problems: &BTreeSet<Problem>) -> bool {
+        match self {
+            // The health may be silent about one slow link, and a machine may have no replica that could fail.
+            Self::DegradedLink(..) | Self::FailedReplica(..) => true,
+            // States that hang one after the other may first count as slow.
+            Self::HungStates(_) => matches!(Vec::from_iter(problems)[..], [Problem::HungStateMachine(_)]),
+            _ => !problems.is_empty(),
+        }
     }
 
     /// The machines that must give up all their leaderships.
@@ -156,7 +162,7 @@ impl World<'_> {
         self.impair(impairment);
         let is_cause = |world: &Self, problem| world.follows_from(impairment, problem);
         let blames_healthy = |world: &Self| !world.problems().into_iter().all(|it| is_cause(world, it));
-        let is_named = |world: &Self| !impairment.must_be_named() || !world.problems().is_empty();
+        let is_named = |world: &Self| impairment.is_named_by(&world.problems());
         self.poll_until(|world| is_named(world) || blames_healthy(world))?;
 
         let followers = impairment.followers();
@@ -237,7 +243,9 @@ impl World<'_> {
             | (Impairment::HungJournal(at), Problem::HungDisk(url) | Problem::SlowMember(url))
             | (Impairment::FullDisk(at), Problem::FullDisk(url) | Problem::FillingDisk(url))
             | (Impairment::WrongClock(at, _), Problem::WrongClock(url))
-            | (Impairment::HungStates(at), Problem::HungStateMachine(url)) => url == self.url(at),
+            | (Impairment::HungStates(at), Problem::HungStateMachine(url) | Problem::SlowMember(url)) => {
+                url == self.url(at)
+            }
             (
                 Impairment::FailedReplica(at, of),
                 Problem::FailedReplica { shard, url, .. } | Problem::FailedMove { shard, url, .. },
