@@ -264,6 +264,8 @@ pub(crate) enum Rule {
     ApplyIsTimed,
     /// A voter's distance from the others does not count against its higher priority.
     PriorityOutranksDistance,
+    /// The time that the reports of a distant voter travel does not count as its lag.
+    DistantVoterKeepsUp,
     /// A member without shards counts a voter as unreachable if that answers the echoes of other voters, and not its own.
     EchoFindsBrokenLink,
     /// Followers ignore a leader that can send only a trickle, and elect another one.

@@ -404,6 +404,10 @@ impl<S: StateMachine> Node<S> {
         self.health_tracker.measure(&self.state, self.readiness.readiness(), self.snapshots.is_restoring());
         let silence = |id| lock(self.health_tracker.meter()).silence_of(self.state.membership.home_of(id));
         self.trickle.tick(self.state.tick, silence);
+        if self.state.is_leader() {
+            let meter = lock(self.health_tracker.meter());
+            self.state.peers.note_distances(|id| meter.distance_of(self.state.membership.home_of(id)));
+        }
         if let Some(disk) = self.driver.own_disk()
             && self.health_tracker.tick_disk(&self.state, disk.usage().written)
         {

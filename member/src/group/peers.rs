@@ -1,6 +1,7 @@
 //! What a member knows about each of the others.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use raft::eraftpb;
 use raftring::raftpb::{Message, MessageType};
@@ -42,6 +43,8 @@ pub(super) struct Contact {
     /// The peer's health and clock, from its last heartbeat response.
     pub(super) reporting: Reporting,
     pub(super) clock: Reading,
+    /// At the leader, the shortest round trip that the link to the peer has had.
+    pub(super) distance: Duration,
     /// The term, the commit index, the flags and the named successors of the peer's last heartbeat.
     pub(super) leader_term: u64,
     pub(super) leader_commit: u64,
@@ -102,6 +105,12 @@ impl Peers {
             contact.unreported_ticks = contact.unreported_ticks.map(|ticks| ticks + 1);
             contact.snapshot_pause = contact.snapshot_pause.saturating_sub(1);
             contact.loss_pause = contact.loss_pause.saturating_sub(1);
+        }
+    }
+
+    pub(super) fn note_distances(&mut self, distance_of: impl Fn(u64) -> Duration) {
+        for (id, contact) in &mut self.contacts {
+            contact.distance = distance_of(*id);
         }
     }
 

@@ -233,6 +233,10 @@ impl Links {
         Some(reported + now.saturating_sub(measured.answered_at))
     }
 
+    pub(super) fn distance_of(&self, member: u64) -> Option<Duration> {
+        Some(self.by_member.get(&member)?.measured.as_ref()?.distance)
+    }
+
     pub(super) fn silence_of(&self, member: u64, now: Duration) -> Duration {
         self.by_member.get(&member).map_or(Duration::ZERO, |link| link.silence(now))
     }

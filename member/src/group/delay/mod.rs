@@ -251,6 +251,11 @@ impl DelayMeter {
         !self.suspicion.delay().is_zero()
     }
 
+    /// The shortest round trip to this member, or zero before its first answer.
+    pub(super) fn distance_of(&self, member: u64) -> Duration {
+        self.links.distance_of(member).unwrap_or_default()
+    }
+
     /// For how long an echo to this member has been awaited.
     pub(crate) fn silence_of(&self, member: u64) -> Duration {
         self.links.silence_of(member, self.now)

@@ -4,7 +4,7 @@ use crate::group::impairment::{is_more_impaired, least_impaired};
 use crate::group::raft_state::RaftState;
 use crate::rules::Rule;
 
-/// A report of a follower has at least the entries that were committed this many ticks ago, if its state machine keeps up.
+/// A report of a nearby follower has at least the entries that were committed this many ticks ago, if its state machine keeps up.
 const REPORT_TICKS: usize = 3;
 
 /// The successors that a leader's heartbeats name: see [`NAMES_SUCCESSORS`](crate::wire::health::NAMES_SUCCESSORS).
@@ -70,7 +70,14 @@ pub(super) fn is_successor(state: &RaftState, id: u64) -> bool {
 
 /// At the leader, true for another voter that responds, is going to stay, and whose state machine keeps up.
 pub(in crate::group) fn can_lead(state: &RaftState, id: u64) -> bool {
-    is_successor(state, id) && state.has_applied(id, state.indexes_ago(REPORT_TICKS).committed)
+    is_successor(state, id) && state.has_applied(id, state.indexes_ago(report_ticks(state, id)).committed)
+}
+
+/// A distant follower needs two round trips more. A heartbeat commits only the entries that the follower has acknowledged, and the
+/// report must then travel back.
+fn report_ticks(state: &RaftState, id: u64) -> usize {
+    let travel_ticks = (2 * state.peers.contact(id).distance.as_nanos() / state.tick.as_nanos()) as usize;
+    REPORT_TICKS + if Rule::DistantVoterKeepsUp.holds() { travel_ticks } else { 0 }
 }
 
 #[cfg(test)]

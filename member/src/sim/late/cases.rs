@@ -170,12 +170,26 @@ pub(in crate::sim) fn equally_slow_states_with_few_writes_move_nothing<C: Subjec
     );
 }
 
+fn move_first_away<C: Subject>(world: &mut World<'_, C>, round_trip: u64) {
+    let distances = &mut world.network.tcp.as_mut().expect("lines").distances;
+    distances[0][1..].fill(round_trip / 2);
+    for from_other in &mut distances[1..] {
+        from_other[0] = round_trip / 2;
+    }
+}
+
+pub(in crate::sim) fn a_distant_follower_does_not_lag<C: Subject>(build: Build<C>) {
+    let prepare = |world: &mut World<'_, C>| move_first_away(world, 250 * MS);
+    assert_needs(Rule::DistantVoterKeepsUp, build, prepare, |world, load, _| {
+        load.run(world, 60 * SECOND)?;
+        check(C::problems(world).is_empty(), || format!("{:?}", C::problems(world)))
+    });
+}
+
 pub(in crate::sim) fn a_distant_member_leads_if_it_is_preferred<C: Subject>(build: Build<C>) {
     let prepare = |world: &mut World<'_, C>| {
         prefer_first(world);
-        let distances = &mut world.network.tcp.as_mut().expect("lines").distances;
-        distances[0][1..].fill(75 * MS);
-        distances[1..].iter_mut().for_each(|from_other| from_other[0] = 75 * MS);
+        move_first_away(world, 150 * MS);
     };
     assert_needs(Rule::PriorityOutranksDistance, build, prepare, |world, load, _| {
         load.run(world, 30 * SECOND)?;

@@ -100,6 +100,12 @@ fn a_restart_among_equally_slow_members_makes_none_late() {
 
 #[test]
 #[ignore = "long"]
+fn a_distant_follower_does_not_lag() {
+    cases::a_distant_follower_does_not_lag(everywhere);
+}
+
+#[test]
+#[ignore = "long"]
 fn a_distant_member_leads_if_it_is_preferred() {
     cases::a_distant_member_leads_if_it_is_preferred(everywhere);
 }
