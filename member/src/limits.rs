@@ -81,10 +81,6 @@ pub(crate) struct Limits {
     pub(crate) snapshot_buffer_bytes: usize,
     /// The most shards of a process that take or send a snapshot for another member at the same time.
     pub(crate) snapshot_permits: u64,
-    /// Calls gather in [waves](crate::shards::calls::waves) only while a worker has this many open ones.
-    pub(crate) open_calls_min: usize,
-    /// They do so only after a period with this many calls.
-    pub(crate) period_calls_min: usize,
 }
 
 impl Limits {
@@ -101,8 +97,6 @@ impl Limits {
         migrated_entries: 256,
         snapshot_buffer_bytes: 256 << 10,
         snapshot_permits: 16,
-        open_calls_min: 64,
-        period_calls_min: 800,
     };
 }
 
@@ -143,8 +137,6 @@ mod tests {
             migrated_entries: 4,
             snapshot_buffer_bytes: 512,
             snapshot_permits: 1,
-            open_calls_min: 1,
-            period_calls_min: 1,
         };
 
         /// Doubles each smallest value a random number of times, up to the production value. `random` returns a number below its
@@ -170,7 +162,6 @@ mod tests {
                 migrated_entries: pick(|it| it.migrated_entries as u64) as usize,
                 snapshot_buffer_bytes: pick(|it| it.snapshot_buffer_bytes as u64) as usize,
                 snapshot_permits: block_bytes.div_ceil(256),
-                ..Self::SMALLEST
             }
         }
 

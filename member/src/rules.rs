@@ -142,10 +142,6 @@ pub(crate) enum Rule {
     FsyncGetsItsTurn,
     /// The node of a shard gets a turn after a response to a read round.
     ReadRoundGetsItsTurn,
-    /// Calls wait for a wave only while their worker is busy.
-    IdleWorkerHoldsNoCall,
-    /// No call waits for a wave while earlier calls stay unanswered.
-    HungShardEndsWaves,
     /// The journal is recycled only where the shards' own logs have its records.
     JournalIsRecycledLast,
     /// Records that replace entries of a shard's own log reach that log before its next checkpoint.

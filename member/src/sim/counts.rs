@@ -56,7 +56,6 @@ pub(super) struct Counts {
     pub(super) shard_transfers: u64,
     pub(super) shard_fetches: u64,
     pub(super) flush_notices: u64,
-    pub(super) turns_with_held_calls: u64,
     pub(super) relayed: u64,
     pub(super) deleted_replicas: u64,
     pub(super) damaged_replicas: u64,

@@ -5,7 +5,6 @@
 //! | [`application`] | takes each call of the application, and decides where it goes first | the caller's |
 //! | [`sender`] | counts a write or a query, and passes it to the worker of its shard | the caller's |
 //! | [`parked_writes`] | keeps the order of writes while one of them waits for the root group | the caller's |
-//! | [`waves`] | lets the calls of a busy worker gather | a worker |
 //! | [`routing`] | gives a call to the replica at this member, or to the relay | a worker |
 //! | [`relay`] | sends calls to the member with the shard's leader | a worker |
 //! | [`relay_server`] | gives those calls to the leader's node, and responds with their results | a worker |
@@ -21,7 +20,7 @@
 //! | the attempt … | its owner | as |
 //! |---|---|---|
 //! | names a client whose creation this member has not applied | a read of the root group; later writes wait in [`parked_writes`] | a `ShardCall` |
-//! | waits for the worker | the worker's queue, and then perhaps its [`waves`] | `ShardEvent::Call` |
+//! | waits for the worker | the worker's queue | `ShardEvent::Call` |
 //! | cannot use a replica here, until the leader's member has responded | the [`relay`] | a `ShardCall` |
 //! | waits for a leader, and until its entry is committed | the node's [`Writes`](crate::group::writes) | a `Command` and a `Caller` |
 //! | is committed | the applier, which answers it | `Work::Apply` |
@@ -36,4 +35,3 @@ pub(crate) mod relay;
 pub(crate) mod relay_server;
 pub(crate) mod routing;
 mod sender;
-pub(crate) mod waves;

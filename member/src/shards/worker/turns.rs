@@ -13,7 +13,6 @@ use crate::error::lock;
 use crate::group::time::Now;
 use crate::limits::ELECTION_TICKS;
 use crate::rules::Rule;
-use crate::shards::calls::waves::Waves;
 use crate::shards::registry::ReplicaRegistry;
 use crate::shards::storage::logs::LogReport;
 use crate::wire::ids::MemberId;
@@ -30,7 +29,6 @@ pub(crate) struct Worker<S: Sharded> {
     shards: BTreeMap<u16, Box<ShardState<S>>>,
     /// The shards that need a turn, each once.
     due: Vec<u16>,
-    waves: Waves,
     ticker: Ticker<Duration>,
     /// True if the member has announced its stop. A replica that starts later must announce it too.
     is_stop_announced: bool,
@@ -54,7 +52,6 @@ impl<S: Sharded> Worker<S> {
             context: WorkerContext::new(config, member_id, registry, now),
             shards: shards.map(|shard| (shard, Box::new(ShardState::new(shard)))).collect(),
             due: Vec::new(),
-            waves: Waves::default(),
             ticker: Ticker::new(now.elapsed, config.tick()),
             is_stop_announced: false,
             stopped_ticks: 0,
@@ -64,13 +61,8 @@ impl<S: Sharded> Worker<S> {
     }
 
     /// The time at which `turn` must be called even without input.
-    pub(crate) fn next_turn(&self) -> Duration {
-        self.waves.next_review().unwrap_or(Duration::MAX).min(self.ticker.deadline())
-    }
-
-    /// The last turn and the dispatch of its outputs have taken this time.
-    pub(crate) fn note_work(&mut self, took: Duration) {
-        self.waves.note_work(took);
+    pub(crate) const fn next_tick(&self) -> Duration {
+        self.ticker.deadline()
     }
 
     /// True once all nodes have stopped, all their outputs have left, and all relayed calls are answered.
@@ -97,14 +89,10 @@ impl<S: Sharded> Worker<S> {
         now: Now,
         is_connected: impl Fn(MemberId) -> bool,
     ) -> Result<(), Failure> {
-        self.waves.begin_turn(now.elapsed);
         for input in inputs {
             self.handle(input, now)?;
         }
-        if self.waves.is_due() || self.context.is_stopping() {
-            self.release_wave(now)?;
-        }
-        let late_by = now.elapsed.saturating_sub(self.ticker.deadline());
+        let late_by = now.elapsed.saturating_sub(self.next_tick());
         let has_ticked = self.ticker.take_tick(now.elapsed);
         if has_ticked {
             lock(self.context.registry().meter()).note_late_turn(late_by);
@@ -150,11 +138,6 @@ impl<S: Sharded> Worker<S> {
 
     fn handle(&mut self, input: WorkerInput<S>, now: Now) -> Result<(), Failure> {
         match input {
-            WorkerInput::Shard(shard, ShardEvent::Call(call)) => {
-                if let Some(call) = self.waves.admit(shard, call) {
-                    self.handle_event(shard, ShardEvent::Call(call), now)?;
-                }
-            }
             WorkerInput::Shard(shard, event) => self.handle_event(shard, event, now)?,
             WorkerInput::Durable(batch) => self.context.note_durable(batch, |shard| {
                 let state = self.shards.get_mut(&shard).expect("only a shard of this worker has records");
@@ -175,25 +158,11 @@ impl<S: Sharded> Worker<S> {
                 self.visit_shards(ShardState::announce_stop);
             }
             WorkerInput::Stop => {
-                // A stop finishes the calls that have come before it.
-                self.release_wave(now)?;
                 self.context.begin_stop();
                 self.visit_shards(ShardState::begin_stop);
             }
         }
         Ok(())
-    }
-
-    fn release_wave(&mut self, now: Now) -> Result<(), Failure> {
-        for (shard, call) in self.waves.release() {
-            self.handle_event(shard, ShardEvent::Call(call), now)?;
-        }
-        Ok(())
-    }
-
-    #[cfg(test)]
-    pub(crate) fn holds_calls(&self) -> bool {
-        self.waves.next_review().is_some()
     }
 
     fn handle_event(&mut self, shard: u16, event: ShardEvent<S>, now: Now) -> Result<(), Failure> {

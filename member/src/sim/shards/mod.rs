@@ -47,7 +47,6 @@ mod state;
 mod submits;
 mod sweeps;
 mod threads;
-mod waves;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -93,8 +92,6 @@ struct WithShards {
     workers: usize,
     /// Only the shards below this number get calls.
     busy_shards: u16,
-    /// The time that a worker counts for each of its turns. The clock does not advance by it.
-    turn_time: u64,
 
     root: RootHistory,
     histories: Vec<History>,

@@ -67,7 +67,6 @@ impl<'a> World<'a> {
         world.faults_end = FAULTS_END;
         world.rolls_out = pick(seed, 13, [0, 0, 1]) > 0;
         world.cluster.submits = pick(seed, 14, [0, 1, 1]) > 0;
-        world.cluster.turn_time = pick(seed, 21, [0, 0, MS]);
         world.network.slow_byte_time = SLOW_BYTE_TIME;
         world.network.shard_snapshot_time = pick(seed, 5, [MS, 50 * MS, 400 * MS]);
         world.call_interval = pick(seed, 6, [100 * MS, 200 * MS, 400 * MS]);
@@ -84,7 +83,6 @@ impl<'a> World<'a> {
             shape,
             workers: if seed.is_multiple_of(2) { 1 } else { shards.min(3).into() },
             busy_shards: shards,
-            turn_time: 0,
             root: Default::default(),
             histories: (0..shards).map(|_| History::default()).collect(),
             early_answers: Vec::new(),

@@ -54,7 +54,7 @@ pub(super) enum Thread {
 pub(super) struct WorkerThread {
     /// `None` only during a turn.
     worker: Option<Worker<ShardList>>,
-    /// The time of the last turn for which a timer was set.
+    /// The time of the last tick for which a timer was set.
     timer: u64,
     has_exited: bool,
 }
@@ -219,16 +219,14 @@ impl World<'_> {
         }
         let mut worker = member.workers[number].worker.take().expect("no turn is under way");
         let handled = self.turn_worker(at, number, &mut worker);
-        worker.note_work(Duration::from_micros(self.cluster.turn_time));
-        self.counts.turns_with_held_calls += u64::from(worker.holds_calls());
-        let next_turn = worker.next_turn().as_micros() as u64;
+        let next_tick = worker.next_tick().as_micros() as u64;
         let thread = &mut self.member(at).workers[number];
         thread.has_exited = worker.has_stopped();
         thread.worker = Some(worker);
         if thread.has_exited {
             self.router(at).signal(Signal::WorkerExited);
-        } else if mem::replace(&mut thread.timer, next_turn) != next_turn {
-            self.schedule(next_turn.max(self.now), at, Event::Own(ShardsEvent::Wake(Thread::Worker(number))));
+        } else if mem::replace(&mut thread.timer, next_tick) != next_tick {
+            self.schedule(next_tick.max(self.now), at, Event::Own(ShardsEvent::Wake(Thread::Worker(number))));
         }
         handled
     }

@@ -6,8 +6,7 @@ use crate::sim::Broken;
 use crate::sim::counts::Counts;
 use crate::sim::sweeps::{assert_repeats, assert_rules_are_noticed, assert_seeds_pass, without_panic};
 
-const COUNTERS_OF_SHARDS: [&str; 15] = [
-    "turns_with_held_calls",
+const COUNTERS_OF_SHARDS: [&str; 14] = [
     "damaged_replicas",
     "rebuilds",
     "submits",

@@ -47,13 +47,12 @@ impl<S: Sharded> RaftThread<S> {
         let mut slow_turns = 0;
         let mut next_warning = Duration::ZERO;
         while !worker.has_stopped() && !runtime.is_aborted() {
-            let inputs = runtime.wait(self.worker, worker.next_turn());
+            let inputs = runtime.wait(self.worker, worker.next_tick());
             let now = runtime.now();
             worker.turn(inputs, now, |member| self.transport.active_since(member.to_peer()).is_some())?;
             dispatch(worker.outputs(), router, self)?;
 
             let took = runtime.elapsed() - now.elapsed;
-            worker.note_work(took);
             self.transport.metrics().member.observe_round(took);
             slow_turns = if took > config.tick() { slow_turns + 1 } else { 0 };
             if slow_turns >= SLOW_TURNS_MAX && now.elapsed >= next_warning {
