@@ -254,6 +254,8 @@ pub(crate) enum Rule {
     InheritedDelayIsExcused,
     /// A wait for the disk does not count as one that has come with the leadership.
     SlowDiskIsNotInherited,
+    /// An inherited delay excuses a leader only while it is measured, and not while it is merely remembered.
+    ExcuseEndsWithLoad,
     /// The waits on a link no longer count once the steady fault of its other end is over.
     EndedFaultOfOtherIsForgotten,
     /// The time of a write in `apply` counts even if no tick falls into it.

@@ -19,9 +19,16 @@ use crate::wire::health::{CAN_LOSE_VOTER, Delay, Impairment, LeaderFitness, Node
 /// A voter counts toward a majority if its disk has the entries that were committed this many ticks ago.
 const PERSISTED_TICKS: usize = 5;
 
+/// What this member measures now. The delay that it reports may be longer, because a suspicion remembers earlier waits.
+#[derive(Clone, Copy, Default)]
+pub(super) struct PresentWaits {
+    pub(super) longest: Duration,
+    pub(super) disk: Duration,
+}
+
 struct Measured {
     delay: Delay,
-    disk_wait: Duration,
+    waits: PresentWaits,
     is_suspect: bool,
     /// Without shards, the number of voters to which this member has a broken link.
     cut_off: u8,
@@ -58,7 +65,7 @@ impl NodeHealthTracker {
             unapplied: Unapplied::default(),
             measured: Measured {
                 delay: Delay::default(),
-                disk_wait: Duration::ZERO,
+                waits: PresentWaits::default(),
                 is_suspect: false,
                 cut_off: 0,
             },
@@ -93,8 +100,8 @@ impl NodeHealthTracker {
         let cut_off =
             if counts_links { meter.cut_off_members(state.tick * ELECTION_TICKS as u32).count() } else { 0 };
         self.measured = Measured {
-            delay: delay.rounded(),
-            disk_wait: meter.disk_wait(),
+            delay: meter.with_suspicion(delay).rounded(),
+            waits: PresentWaits { longest: delay.rounded().excess, disk: meter.disk_wait() },
             is_suspect: meter.is_suspect(),
             cut_off: cut_off as u8,
         };
@@ -105,8 +112,8 @@ impl NodeHealthTracker {
         lock(&self.meter).is_too_new(state.membership.home_of(id), state.membership.home_of(state.id()))
     }
 
-    pub(super) const fn disk_wait(&self) -> Duration {
-        self.measured.disk_wait
+    pub(super) const fn present_waits(&self) -> PresentWaits {
+        self.measured.waits
     }
 
     pub(super) const fn is_suspect(&self) -> bool {

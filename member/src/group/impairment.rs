@@ -18,11 +18,14 @@ pub(super) fn has_more_faults(one: NodeHealth, other: NodeHealth) -> bool {
     one.impairment.zip(other.impairment).is_some_and(|(one, other)| faults(one) > faults(other))
 }
 
-/// The delays by which two members are compared. A distance is no fault, so it does not count against a higher priority.
+/// The delays by which two members are compared. A distance is no fault, so a member with a higher priority counts as no more
+/// distant than the other one. The other's distance still counts, because a long link hides jitter that a short one shows.
 fn delays(one: NodeHealth, other: NodeHealth) -> Option<[Duration; 2]> {
-    let delays = [one.impairment?.delay, other.impairment?.delay];
-    let is_preferred = one.leader_priority > other.leader_priority && Rule::PriorityOutranksDistance.holds();
-    let counts_distance = !is_preferred && delays.iter().all(|delay| delay.distance.is_some());
+    let mut delays = [one.impairment?.delay, other.impairment?.delay];
+    if one.leader_priority > other.leader_priority && Rule::PriorityOutranksDistance.holds() {
+        delays[0].distance = delays[0].distance.min(delays[1].distance);
+    }
+    let counts_distance = delays.iter().all(|delay| delay.distance.is_some());
     Some(delays.map(|delay| if counts_distance { delay.total() } else { delay.excess }))
 }
 
@@ -102,5 +105,12 @@ pub(super) mod tests {
         assert!(!is_worse(member(0, Some(150), 1), near));
         assert!(is_worse(member(50, Some(150), 1), near));
         assert!(!is_worse(member(0, Some(150), 0), member(10, None, 0)));
+    }
+
+    #[test]
+    fn a_higher_priority_makes_no_member_look_worse() {
+        for priority in [0, 1] {
+            assert!(!is_worse(member(50, Some(0), priority), member(0, Some(60), 0)));
+        }
     }
 }

@@ -238,7 +238,12 @@ impl DelayMeter {
         } else {
             local.into_iter().fold(network.excess.max(age), Duration::max)
         };
-        Delay { excess: excess.max(self.suspicion.delay()), ..network }
+        Delay { excess, ..network }
+    }
+
+    /// The delay that this member reports, if it has measured this one.
+    pub(super) fn with_suspicion(&self, delay: Delay) -> Delay {
+        Delay { excess: delay.excess.max(self.suspicion.delay()), ..delay }
     }
 
     /// The wait for the disk, without the pauses of the process that lengthen it.

@@ -53,6 +53,7 @@ impl Meters {
     fn delay(&self, member: u64) -> (u128, u128) {
         let delay =
             self.of(member).delay_with(MEMBERS.into_iter().filter(|other| *other != member), Duration::ZERO);
+        let delay = self.of(member).with_suspicion(delay);
         (delay.excess.as_millis(), delay.distance.unwrap_or_default().as_millis())
     }
 

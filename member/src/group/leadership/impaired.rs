@@ -48,7 +48,7 @@ impl Impaired {
         sends_snapshot: bool,
     ) -> Option<Wish> {
         let now = state.now.elapsed;
-        let is_excused = self.inherited.tick(state, own, tracker.disk_wait());
+        let is_excused = self.inherited.tick(state, own, tracker.present_waits());
         if !state.is_leader() || !Rule::ImpairedLeaderYields.holds() {
             if std::mem::take(&mut self.has_tried) {
                 self.backoff.note_transfer(now);

@@ -8,6 +8,7 @@ use std::time::Duration;
 use raft::INVALID_ID;
 
 use crate::group::delay::{WINDOW_SLOTS, is_far_longer};
+use crate::group::health::PresentWaits;
 use crate::group::raft_state::RaftState;
 use crate::limits::ELECTION_TICKS;
 use crate::rules::Rule;
@@ -38,7 +39,7 @@ struct Election {
     /// The longest delay that the predecessor has reported since.
     former_delay: Duration,
     is_inherited: bool,
-    /// The last time at which this member had a quarter of that delay, and was far later than some voter.
+    /// The last time at which this member measured a quarter of that delay, and was far later than some voter.
     loaded_at: Duration,
 }
 
@@ -48,7 +49,7 @@ fn excess(health: NodeHealth) -> Duration {
 
 impl InheritedDelay {
     /// Returns [`Self::is_excused`].
-    pub(super) fn tick(&mut self, state: &RaftState, own: NodeHealth, disk_wait: Duration) -> bool {
+    pub(super) fn tick(&mut self, state: &RaftState, own: NodeHealth, waits: PresentWaits) -> bool {
         let leader = state.raft.raft.leader_id;
         if !state.is_leader() {
             let predecessor = if leader == INVALID_ID { self.predecessor } else { leader };
@@ -71,12 +72,14 @@ impl InheritedDelay {
         let Election { own_delay, former_delay, .. } = *election;
         election.is_inherited |= is_new && is_far_longer(former_delay, own_delay) && own >= former_delay / 2;
         let mut others = state.membership.voters().filter(|id| *id != state.id());
-        if own >= former_delay / 4 && others.any(|id| is_far_longer(own, excess(state.peers.health(id)))) {
+        let present = if Rule::ExcuseEndsWithLoad.holds() { waits.longest } else { own };
+        if present >= former_delay / 4 && others.any(|id| is_far_longer(own, excess(state.peers.health(id))))
+        {
             election.loaded_at = now;
         }
         election.is_inherited &= now < election.loaded_at + state.tick * UNLOADED_TICKS;
         election.is_inherited &= now < election.time + state.tick * EXCUSED_TICKS_MAX;
-        let is_of_disk = disk_wait > own / 2 && Rule::SlowDiskIsNotInherited.holds();
+        let is_of_disk = waits.disk > own / 2 && Rule::SlowDiskIsNotInherited.holds();
         self.is_excused = election.is_inherited
             && !is_of_disk
             && !is_far_longer(own, former_delay)

@@ -148,6 +148,26 @@ pub(in crate::sim) fn a_fault_that_moves_to_the_next_leader_makes_it_yield_too<C
     }
 }
 
+/// Late packets move to the next leader just after its election, which looks like load. They stay as late, or become far less so.
+pub(in crate::sim) fn a_fault_that_looks_like_load_is_excused_only_for_a_while<C: Subject>(build: Build<C>) {
+    let yields_within = |lasting_delay, time| {
+        move |world: &mut World<'_, C>, load: &mut Load, first| {
+            Lateness::Delay(Direction::Out, 300 * MS).begin(world, first);
+            load.run(world, 6 * SECOND)?;
+            let second = first_leader(world).1.filter(|at| *at != first).ok_or("the first leader stays")?;
+            Lateness::Delay(Direction::Out, 0).begin(world, first);
+            Lateness::Delay(Direction::Out, 300 * MS).begin(world, second);
+            load.run(world, 10 * SECOND)?;
+            check(first_leader(world).1 == Some(second), || "the second leader is not excused".into())?;
+            Lateness::Delay(Direction::Out, lasting_delay).begin(world, second);
+            load.run(world, time)?;
+            check(first_leader(world).1.is_some_and(|at| at != second), || world.describe())
+        }
+    };
+    assert_needs(Rule::ExcuseEndsWithLoad, build, |_| {}, yields_within(50 * MS, 90 * SECOND));
+    assert_eq!(run(build, |_| {}, yields_within(300 * MS, 600 * SECOND)), Ok(()));
+}
+
 /// Only the leader has clients, so the followers apply each write just after a heartbeat.
 pub(in crate::sim) fn equally_slow_states_with_few_writes_move_nothing<C: Subject>(build: Build<C>) {
     assert_needs(

@@ -107,3 +107,9 @@ fn both_ends_of_a_broken_link_follow_and_name_it() {
 fn a_fault_that_moves_to_the_next_leader_makes_it_yield_too() {
     cases::a_fault_that_moves_to_the_next_leader_makes_it_yield_too(build);
 }
+
+#[test]
+#[ignore = "long"]
+fn a_fault_that_looks_like_load_is_excused_only_for_a_while() {
+    cases::a_fault_that_looks_like_load_is_excused_only_for_a_while(build);
+}
