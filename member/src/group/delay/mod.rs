@@ -31,7 +31,7 @@ use bytes::Bytes;
 use raftring::RequestError;
 use raftring::raft_rs::Ticker;
 
-use self::blame::{Part, median};
+use self::blame::{MemberWaits, Part, median};
 pub(super) use self::comparison::is_far_longer;
 use self::links::Links;
 pub(crate) use self::links::{ECHO_TIMEOUT, Round};
@@ -277,8 +277,14 @@ impl DelayMeter {
         &self,
         reported: impl Iterator<Item = (u64, Duration)>,
     ) -> Vec<(u64, Option<Part>)> {
-        let others = self.links.responses(self.now).map(|(member, response)| (member, response.usual));
-        let measured = Vec::from_iter(others.chain([(self.own, self.usual_waits())]));
+        let others = self.links.responses(self.now).map(|(id, response)| MemberWaits {
+            id,
+            usual: response.usual,
+            high: Duration::from_micros(response.high_micros.into()),
+        });
+        let own =
+            MemberWaits { id: self.own, usual: self.usual_waits(), high: self.waits(|it| it.high).longest() };
+        let measured = Vec::from_iter(others.chain([own]));
         blame::slow_members(
             &measured,
             reported.filter(|(member, _)| self.links.is_of_earlier_release(*member)),
