@@ -50,7 +50,7 @@ const SETTLING: u64 = 100 * SECOND;
 const RESTING: u64 = 80 * SECOND;
 
 /// A member that is late only while it leads may have a narrow uplink, or too much load. It cannot tell, so it tries again at growing
-/// intervals. Each try is a return, a yield, and perhaps a second without a leader.
+/// intervals. Each try moves a leadership twice: it returns, and leaves again.
 const OVERLOADED_MOVES_MAX: usize = 4;
 
 /// A kind of member, as these runs use it.
@@ -199,6 +199,10 @@ pub(super) fn rest<C: Subject>(build: Build<C>, seed: u64, counts: &mut Counts) 
     let mut load = Load::new(seed, C::members(world), writes_per_second, bytes as usize);
     load.hot_percent = draw(100);
     world.print(format_args!("{writes_per_second} writes/s of {bytes} bytes, overloaded: {is_overloaded}"));
+    world.print(format_args!(
+        "fsync: {} us, apply: {apply_time} us, hot: {} %",
+        world.sync_time, load.hot_percent
+    ));
     let mut watch = |world: &mut World<'_, C>| {
         load.run(world, SECOND)?;
         world.print(format_args!("{:?} {:?}", C::leaders(world), C::problems(world)));
@@ -208,21 +212,25 @@ pub(super) fn rest<C: Subject>(build: Build<C>, seed: u64, counts: &mut Counts) 
         watch(world)?;
     }
     let mut leaders = C::leaders(world);
-    let mut moves = 0;
+    let mut moves = vec![0; leaders.len()];
     for _ in 0..RESTING / SECOND {
-        let former = std::mem::replace(&mut leaders, watch(world)?);
-        moves += usize::from(former != leaders);
+        for (group, leader) in watch(world)?.into_iter().enumerate() {
+            // A move counts when its leader goes, and not again when the next one comes.
+            moves[group] += usize::from(leaders[group].is_some() && leaders[group] != leader);
+            leaders[group] = leader;
+        }
         check(is_overloaded || C::problems(world).is_empty(), || {
             format!("the members name {:?}", C::problems(world))
         })?;
     }
+    let moves = moves.into_iter().max().unwrap_or(0);
     if is_overloaded {
         if moves > 0 {
             println!("seed {seed} is overloaded, and has {moves} moves");
         }
-        return check(moves <= OVERLOADED_MOVES_MAX, || format!("the leaderships flee {moves} times"));
+        return check(moves <= OVERLOADED_MOVES_MAX, || format!("a leadership flees {moves} times"));
     }
-    check(moves == 0, || format!("the leaderships move {moves} times"))?;
+    check(moves == 0, || format!("a leadership moves {moves} times"))?;
     // A spread shard may have no replica at a member of the highest priority.
     let highest = C::members(world).into_iter().map(|at| world.priority(at)).max();
     let are_preferred = leaders.iter().all(|leader| leader.map(|(_, at)| world.priority(at)) == highest);
