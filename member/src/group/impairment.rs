@@ -48,9 +48,15 @@ fn is_slower_if(one: NodeHealth, other: NodeHealth, is_longer: impl Fn(Duration,
 }
 
 /// True if the leadership should not return to this preferred voter. Four fifths of the delay at which a leader yields are enough
-/// for that, so the leadership does not flap when the delay is near the limit.
+/// for that, so the leadership does not flap when the delay is near the limit. Nor does it return to a voter that would yield it to
+/// a third one.
 pub(super) fn bars_return(state: &RaftState, own: NodeHealth, id: u64) -> bool {
-    is_worse_if(state.peers.health(id), own, |delay, own| is_far_longer(delay * 5 / 4, own))
+    let preferred = state.peers.health(id);
+    let would_yield = state.membership.voters().any(|third| {
+        let health = state.peers.health(third);
+        is_slower(preferred, health) && state.stays(third, health)
+    });
+    (would_yield || is_worse_if(preferred, own, |delay, own| is_far_longer(delay * 5 / 4, own)))
         && Rule::ImpairedMemberStaysFollower.holds()
 }
 
@@ -96,6 +102,16 @@ pub(super) mod tests {
         state.hear(3, member(30, Some(0), 0));
         assert!(!is_worse(state.peers.health(2), own));
         assert_eq!([2, 3].map(|id| bars_return(&state, own, id)), [true, false]);
+    }
+
+    #[test]
+    fn the_leadership_does_not_return_to_a_member_that_would_pass_it_on() {
+        let mut state = RaftState::leader();
+        let own = member(340, Some(0), 0);
+        state.hear(2, member(500, Some(0), 1));
+        assert!(!bars_return(&state, own, 2));
+        state.hear(3, member(200, Some(0), 0));
+        assert!(bars_return(&state, own, 2));
     }
 
     #[test]
