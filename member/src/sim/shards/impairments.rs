@@ -5,10 +5,12 @@
 //! 3. The cluster is healthy again after an operator has carried out the cures that the health names.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use super::World;
 use super::process::Member;
 use super::threads::Thread;
+use crate::error::lock;
 use crate::limits::limits;
 use crate::shards::root_group::RootGroup as _;
 use crate::sim::Broken;
@@ -20,6 +22,12 @@ use crate::sim::world::{FOR_EVER, MS, SECOND};
 use crate::{Cure, Problem};
 
 pub(super) const EIGHT_HOURS: i64 = 8 * 3_600 * SECOND as i64;
+
+/// No member is named as slow for a wait of this length.
+const HEALTHY_WAIT_MAX: Duration = Duration::from_millis(40);
+
+/// After this time the last faults have run out, and their waits have left the members' windows.
+const MEMORY: u64 = 35 * SECOND;
 
 /// Each `usize` is a machine. A link goes from the first one to the second one.
 #[derive(Clone, Copy, Debug)]
@@ -83,9 +91,15 @@ impl World<'_> {
     pub(super) fn survive_random_impairment(&mut self) -> Result<(), Broken> {
         // A probe of a disk takes up to four times this. Above 100 ms the health would rightly name a member without an impairment.
         self.sync_time = self.sync_time.min(20 * MS);
-        // The delay of a member falls only a few periods after its fault has ended.
         self.advance_to(self.faults_end + 7 * SECOND)?;
-        self.poll_until(|world| world.problems().is_empty())?;
+        // A member that had a fault is rightly named as long as it remembers its waits, even if no other member has named it yet.
+        let remembers_fault =
+            |member: &Member| lock(member.registry.meter()).usual_waits().longest() > HEALTHY_WAIT_MAX;
+        self.poll_until(|world| {
+            let is_forgotten = world.now >= world.faults_end + MEMORY
+                || !world.members().any(|(_, member)| remembers_fault(member));
+            is_forgotten && world.problems().is_empty()
+        })?;
         let mut running = Vec::from_iter(self.members().map(|(at, _)| at));
         if running.len() < 3 {
             return Ok(());
