@@ -5,12 +5,14 @@
 
 pub(super) mod cases;
 mod load;
+mod resting;
 mod scales;
 
 use std::collections::BTreeSet;
 
 use self::load::Load;
-use self::scales::{Lateness, between, byte_nanos};
+pub(super) use self::resting::rest;
+use self::scales::{Lateness, between};
 use super::Broken;
 use super::cluster::Cluster;
 use super::counts::Counts;
@@ -44,14 +46,6 @@ const NARROW_P99_MARGIN: u64 = 200 * MS;
 
 /// The largest write takes 16 ms on such a line.
 const NARROW_BITS_PER_SECOND: u64 = 1_000_000;
-
-/// A member that was late once leads again after 70 s.
-const SETTLING: u64 = 100 * SECOND;
-const RESTING: u64 = 80 * SECOND;
-
-/// A member that is late only while it leads may have a narrow uplink, or too much load. It cannot tell, so it tries again at growing
-/// intervals. Each try moves a leadership twice: it returns, and leaves again.
-const OVERLOADED_MOVES_MAX: usize = 4;
 
 /// A kind of member, as these runs use it.
 pub(super) trait Subject: Cluster {
@@ -167,72 +161,4 @@ fn exception(ways: &[Lateness], late: Figures, dead: Figures) -> Option<Exceptio
         let is_bounded = late.p99 <= 2 * dead.p99 + NARROW_P99_MARGIN;
         (ways.iter().any(is_narrow) && is_bounded).then_some(Exception::IdleNarrowLine)
     }
-}
-
-pub(super) fn rest<C: Subject>(build: Build<C>, seed: u64, counts: &mut Counts) -> Result<(), Broken> {
-    let mut draw = draws(seed);
-    let world = &mut build(seed, counts);
-    let mut tcp = if draw(3) == 0 {
-        in_regions(&mut draw, MS / 5, 2 * MS)
-    } else {
-        in_regions(&mut draw, 5 * MS, 150 * MS)
-    };
-    let writes_per_second = between(&mut draw, 2, 40);
-    let bytes = between(&mut draw, 16, 1 << 10);
-    // In a third of the seeds the uplinks are too narrow for one leader of all writes, or nearly so.
-    let is_overloaded = draw(3) == 0;
-    if is_overloaded {
-        let bits = 8 * writes_per_second * bytes * between(&mut draw, 1, 10) + 150_000;
-        for line in &mut tcp.uplinks {
-            line.byte_nanos = byte_nanos(bits);
-        }
-    }
-    world.network.tcp = Some(tcp);
-    world.sync_time = between(&mut draw, MS / 5, 30 * MS);
-    let apply_time = between(&mut draw, 10, SECOND / 2 / writes_per_second);
-    for machine in &mut world.machines {
-        machine.apply_time = apply_time;
-    }
-    world.pick_priorities();
-    C::start(world)?;
-
-    let mut load = Load::new(seed, C::members(world), writes_per_second, bytes as usize);
-    load.hot_percent = draw(100);
-    world.print(format_args!("{writes_per_second} writes/s of {bytes} bytes, overloaded: {is_overloaded}"));
-    world.print(format_args!(
-        "fsync: {} us, apply: {apply_time} us, hot: {} %",
-        world.sync_time, load.hot_percent
-    ));
-    let mut watch = |world: &mut World<'_, C>| {
-        load.run(world, SECOND)?;
-        world.print(format_args!("{:?} {:?}", C::leaders(world), C::problems(world)));
-        Ok::<_, Broken>(C::leaders(world))
-    };
-    for _ in 0..SETTLING / SECOND {
-        watch(world)?;
-    }
-    let mut leaders = C::leaders(world);
-    let mut moves = vec![0; leaders.len()];
-    for _ in 0..RESTING / SECOND {
-        for (group, leader) in watch(world)?.into_iter().enumerate() {
-            // A move counts when its leader goes, and not again when the next one comes.
-            moves[group] += usize::from(leaders[group].is_some() && leaders[group] != leader);
-            leaders[group] = leader;
-        }
-        check(is_overloaded || C::problems(world).is_empty(), || {
-            format!("the members name {:?}", C::problems(world))
-        })?;
-    }
-    let moves = moves.into_iter().max().unwrap_or(0);
-    if is_overloaded {
-        if moves > 0 {
-            println!("seed {seed} is overloaded, and has {moves} moves");
-        }
-        return check(moves <= OVERLOADED_MOVES_MAX, || format!("a leadership flees {moves} times"));
-    }
-    check(moves == 0, || format!("a leadership moves {moves} times"))?;
-    // A spread shard may have no replica at a member of the highest priority.
-    let highest = C::members(world).into_iter().map(|at| world.priority(at)).max();
-    let are_preferred = leaders.iter().all(|leader| leader.map(|(_, at)| world.priority(at)) == highest);
-    check(are_preferred || world.machines[0].config.is_spread(), || format!("the leaders are {leaders:?}"))
 }

@@ -1,0 +1,126 @@
+//! A cluster without a fault names no problem, and moves no leadership once it has settled.
+
+use std::collections::BTreeSet;
+
+use super::load::Load;
+use super::scales::{between, byte_nanos};
+use super::{Build, Subject, in_regions};
+use crate::Problem;
+use crate::sim::Broken;
+use crate::sim::counts::Counts;
+use crate::sim::history::check;
+use crate::sim::world::{MS, SECOND, World, draws};
+
+/// A member that was late once leads again after 70 s.
+const SETTLING: u64 = 100 * SECOND;
+const RESTING: u64 = 80 * SECOND;
+
+/// Even with an [`Exception`], a leadership returns and leaves again at most twice, because suspicions grow longer.
+const EXCEPTED_MOVES_MAX: usize = 4;
+
+/// The regions of the scales in which healthy members measure waits that differ as much as with a fault.
+#[derive(Clone, Copy, Debug)]
+enum Exception {
+    /// A member that is late only while it leads may have a narrow uplink, or too much load. It cannot tell, so it tries again.
+    OverloadedUplinks,
+    /// A spread member whose shards get few writes does not learn that its own state machine is as slow as the others.
+    UnevenSlowApplies,
+    /// A probe may take eight times as long as an average fsync. With few writes, slow probes fill about the 2 % of the time from
+    /// which they count, so chance decides at which members they do.
+    RareSlowProbes,
+}
+
+impl Exception {
+    const fn allows(self, problem: &Problem) -> bool {
+        matches!(
+            (self, problem),
+            (Self::OverloadedUplinks, _) | (Self::UnevenSlowApplies, Problem::SlowMember(_))
+        )
+    }
+}
+
+pub(in crate::sim) fn rest<C: Subject>(
+    build: Build<C>,
+    seed: u64,
+    counts: &mut Counts,
+) -> Result<(), Broken> {
+    let mut draw = draws(seed);
+    let world = &mut build(seed, counts);
+    let mut tcp = if draw(3) == 0 {
+        in_regions(&mut draw, MS / 5, 2 * MS)
+    } else {
+        in_regions(&mut draw, 5 * MS, 150 * MS)
+    };
+    let writes_per_second = between(&mut draw, 2, 40);
+    let bytes = between(&mut draw, 16, 1 << 10);
+    // In a third of the seeds the uplinks are too narrow for one leader of all writes, or nearly so.
+    let is_overloaded = draw(3) == 0;
+    if is_overloaded {
+        let bits = 8 * writes_per_second * bytes * between(&mut draw, 1, 10) + 150_000;
+        for line in &mut tcp.uplinks {
+            line.byte_nanos = byte_nanos(bits);
+        }
+    }
+    world.network.tcp = Some(tcp);
+    world.sync_time = between(&mut draw, MS / 5, 30 * MS);
+    let apply_time = between(&mut draw, 10, SECOND / 2 / writes_per_second);
+    for machine in &mut world.machines {
+        machine.apply_time = apply_time;
+    }
+    world.pick_priorities();
+    C::start(world)?;
+
+    let mut load = Load::new(seed, C::members(world), writes_per_second, bytes as usize);
+    load.hot_percent = draw(100);
+    world.print(format_args!("{writes_per_second} writes/s of {bytes} bytes, overloaded: {is_overloaded}"));
+    world.print(format_args!(
+        "fsync: {} us, apply: {apply_time} us, hot: {} %",
+        world.sync_time, load.hot_percent
+    ));
+    let exception = if is_overloaded {
+        Some(Exception::OverloadedUplinks)
+    } else if world.machines[0].config.is_spread() && apply_time > 20 * MS {
+        Some(Exception::UnevenSlowApplies)
+    } else {
+        (world.sync_time > 10 * MS && writes_per_second < 10).then_some(Exception::RareSlowProbes)
+    };
+    check_rest(world, load, exception)
+}
+
+fn check_rest<C: Subject>(
+    world: &mut World<'_, C>,
+    mut load: Load,
+    exception: Option<Exception>,
+) -> Result<(), Broken> {
+    let mut watch = |world: &mut World<'_, C>| {
+        load.run(world, SECOND)?;
+        world.print(format_args!("{:?} {:?}", C::leaders(world), C::problems(world)));
+        Ok::<_, Broken>(C::leaders(world))
+    };
+    for _ in 0..SETTLING / SECOND {
+        watch(world)?;
+    }
+    let mut leaders = C::leaders(world);
+    let mut named = BTreeSet::new();
+    let mut moves = vec![0; leaders.len()];
+    for _ in 0..RESTING / SECOND {
+        for (group, leader) in watch(world)?.into_iter().enumerate() {
+            // A move counts when its leader goes, and not again when the next one comes.
+            moves[group] += usize::from(leaders[group].is_some() && leaders[group] != leader);
+            leaders[group] = leader;
+        }
+        named.extend(C::problems(world));
+    }
+    let moves = moves.into_iter().max().unwrap_or(0);
+    // A spread shard may have no replica at a member of the highest priority.
+    let highest = C::members(world).into_iter().map(|at| world.priority(at)).max();
+    let are_preferred = world.machines[0].config.is_spread()
+        || leaders.iter().all(|leader| leader.map(|(_, at)| world.priority(at)) == highest);
+    if moves == 0 && named.is_empty() && are_preferred {
+        return Ok(());
+    }
+    let outcome = format!("{moves} moves, the leaders {leaders:?}, and the problems {named:?}");
+    let exception = exception.ok_or_else(|| outcome.clone())?;
+    println!("seed {} is {exception:?}: {outcome}", world.seed);
+    check(moves <= EXCEPTED_MOVES_MAX && named.iter().all(|problem| exception.allows(problem)), || outcome)
+}
