@@ -139,7 +139,9 @@ fn a_probe_that_fails_is_logged_with_its_cause() {
     let mut members = [0, 1, 2].map(|at| Example::map(&site, at, &site.dir(at)));
     members[0].ask("set before failure");
     let probe = site.dir(0).join("member.probe");
-    eventually(|| fs::remove_file(&probe).and_then(|()| fs::create_dir(&probe)).is_ok());
+    // The file is replaced in one step. After a probe with another error, the next warning would come only a minute later.
+    let link = site.dir(0).with_extension("link");
+    std::os::unix::fs::symlink(".", &link).and_then(|()| fs::rename(&link, probe)).expect("a link");
     eventually(|| {
         let errors = fs::read_to_string(site.dir(0).with_extension("errors")).expect("a file");
         errors.lines().any(|line| line.contains("a probe of the disk") && line.contains("Is a directory"))

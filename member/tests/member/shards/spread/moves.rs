@@ -1,5 +1,6 @@
 //! Members that take their share of the replicas, and members that give theirs up.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
@@ -17,16 +18,22 @@ use crate::shards::{
     write_to_all,
 };
 
-/// Writes rising numbers to all shards without waiting for the answers, until `end` closes. Then checks what the shards have.
+/// A writer waits when a shard has this many of its writes in flight, so that a slow machine gets fewer writes.
+const IN_FLIGHT_MAX: usize = 32;
+
+/// Writes rising numbers to all shards, several at a time, until `end` closes. Then checks what the shards have.
 fn write_in_order(member: &Shards<List>, prefix: &str, end: &Receiver<()>) {
-    let mut writes = Vec::from_iter(member.all().map(|shard| (shard, Vec::new())));
+    let mut writes = Vec::from_iter(member.all().map(|shard| (shard, VecDeque::new(), Vec::new())));
     while end.recv_timeout(Duration::from_millis(10)) == Err(RecvTimeoutError::Timeout) {
-        for (shard, writes) in &mut writes {
-            writes.push(shard.write(format!("{prefix}{:06}", writes.len())));
+        for (shard, in_flight, answers) in &mut writes {
+            in_flight.push_back(shard.write(format!("{prefix}{:06}", answers.len() + in_flight.len())));
+            if in_flight.len() == IN_FLIGHT_MAX {
+                answers.extend(in_flight.pop_front().map(|write| write.wait()));
+            }
         }
     }
-    for (shard, writes) in writes {
-        let answers = Vec::from_iter(writes.into_iter().map(|write| write.wait()));
+    for (shard, in_flight, mut answers) in writes {
+        answers.extend(in_flight.into_iter().map(|write| write.wait()));
         let words = query(&shard, prefix);
         let words = Vec::from_iter(words.split(' '));
         assert!(words.is_sorted_by(|one, next| one < next), "{shard:?}: {words:?}");
