@@ -25,9 +25,6 @@ enum Exception {
     OverloadedUplinks,
     /// A spread member whose shards get few writes does not learn that its own state machine is as slow as the others.
     UnevenSlowApplies,
-    /// A probe may take eight times as long as an average fsync. With few writes, slow probes fill about the 2 % of the time from
-    /// which they count, so chance decides at which members they do.
-    RareSlowProbes,
 }
 
 impl Exception {
@@ -82,7 +79,7 @@ pub(in crate::sim) fn rest<C: Subject>(
     } else if world.machines[0].config.is_spread() && apply_time > 20 * MS {
         Some(Exception::UnevenSlowApplies)
     } else {
-        (world.sync_time > 10 * MS && writes_per_second < 10).then_some(Exception::RareSlowProbes)
+        None
     };
     check_rest(world, load, exception)
 }
@@ -101,6 +98,7 @@ fn check_rest<C: Subject>(
         watch(world)?;
     }
     let mut leaders = C::leaders(world);
+    check(exception.is_some() || leaders.iter().all(Option::is_some), || world.describe())?;
     let mut named = BTreeSet::new();
     let mut moves = vec![0; leaders.len()];
     for _ in 0..RESTING / SECOND {
