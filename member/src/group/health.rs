@@ -144,7 +144,6 @@ impl NodeHealthTracker {
 
     pub(super) fn note_probe(&mut self, state: &RaftState, outcome: io::Result<()>) {
         let took = self.disk.finish(state.now.elapsed, outcome.is_ok());
-        lock(&self.meter).note_sync(took);
         if mem::take(&mut self.has_warned_of_hang) && outcome.is_ok() {
             state.warn(Warning::DiskIsBack, || format!("the disk responds again, after {took:.1?}"));
         }

@@ -66,6 +66,8 @@ pub(super) struct Machine<C: Cluster> {
     pub(super) copy_until: u64,
     /// Only the thread that reads and truncates the log hangs.
     pub(super) jobs_until: u64,
+    /// For how long a fault of the disk delays the present job of the log.
+    pub(super) job_disk_wait: u64,
 
     // Faults of the disk.
     pub(super) disk_until: u64,
@@ -104,6 +106,7 @@ impl<C: Cluster> Machine<C> {
             apply_time: 0,
             copy_until: 0,
             jobs_until: 0,
+            job_disk_wait: 0,
             disk_until: 0,
             slow_syncs: (0, 0),
             crowded_until: 0,

@@ -16,7 +16,7 @@ use crate::error::lock;
 use crate::group::log::Log;
 use crate::group::ports::Input;
 use crate::limits::{ELECTION_TICKS, limits};
-use crate::wal::segments::Done;
+use crate::wal::segments::{Done, Job};
 
 /// Each entry counts as at least this many bytes for the limits of a log.
 const ENTRY_BYTES_MIN: u64 = 128;
@@ -57,6 +57,9 @@ impl<C: Cluster> World<'_, C> {
             GroupThread::Segments => (synced_at.max(machine.jobs_until), 4 * self.sync_time),
         };
         if machine.process.is_some() && machine.due.insert(thread) {
+            if thread == GroupThread::Segments {
+                machine.job_disk_wait = synced_at - self.now;
+            }
             let time = self.now.max(blocked_until).max(machine.paused_until) + self.random(within);
             self.schedule(time, at, Event::Run(thread));
         }
@@ -82,9 +85,19 @@ impl<C: Cluster> World<'_, C> {
                 lock(&self.process(at).meter).note_sync(took);
                 self.wake(at, GroupThread::Raft);
             }
-            GroupThread::Segments => self.process(at).io.0.borrow_mut().run_job(),
+            GroupThread::Segments => self.run_log_job(at),
         }
         Ok(Ok(()))
+    }
+
+    fn run_log_job(&mut self, at: usize) {
+        let took = Duration::from_micros(self.sync_time / 2 + self.machines[at].job_disk_wait);
+        let process = self.process(at);
+        let mut devices = process.io.0.borrow_mut();
+        if matches!(devices.jobs.front(), Some(Job::Probe)) {
+            lock(&process.meter).note_sync(took);
+        }
+        devices.run_job();
     }
 
     /// How long an fsync takes on average at this machine now.

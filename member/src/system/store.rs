@@ -21,7 +21,7 @@ use crate::snapshot::checkpoint::{Checkpoint, SnapshotMeta};
 use crate::snapshot::snapshot_file;
 use crate::wal::manifest::Manifest;
 use crate::wal::record::Record;
-use crate::wal::segments::{Job, Segments, Usage};
+use crate::wal::segments::{Done, Job, Segments, Usage};
 use crate::wal::writer::Writer;
 use crate::{Failure, StateMachine};
 
@@ -43,7 +43,7 @@ impl<S: StateMachine> DiskStore<S> {
         meter: SharedMeter,
         inbox: &Arc<Inbox<Input<S>>>,
     ) -> Result<Self, Failure> {
-        let jobs = Jobs::start(&writer.segments, inbox)?;
+        let jobs = Jobs::start(&writer.segments, Arc::clone(&meter), inbox)?;
         let writer = Arc::new(Mutex::new(writer));
         let shared_writer = Arc::clone(&writer);
         let raft_inbox = Arc::clone(inbox);
@@ -101,7 +101,7 @@ impl<S: StateMachine> Store for DiskStore<S> {
         self.jobs.finish();
         let mut writer = lock(&self.writer);
         writer.install(manifest)?;
-        self.jobs = Jobs::start(&writer.segments, &self.inbox)?;
+        self.jobs = Jobs::start(&writer.segments, Arc::clone(&self.meter), &self.inbox)?;
         Ok(())
     }
 
@@ -160,6 +160,7 @@ struct JobThread {
 impl Jobs {
     fn start<S: StateMachine>(
         segments: &Arc<Segments<Directory, MemberBase>>,
+        meter: SharedMeter,
         inbox: &Arc<Inbox<Input<S>>>,
     ) -> Result<Self, Failure> {
         let (queue, jobs) = channel();
@@ -167,7 +168,12 @@ impl Jobs {
         let inbox = Arc::clone(inbox);
         let handle = spawn("raft-segments", move || {
             for job in jobs {
+                let began = Instant::now();
                 let done = catching(|| log.run(job));
+                // A write of the log does not wait behind other jobs, so only the probe itself is timed.
+                if matches!(done, Ok(Done::Probed(_))) {
+                    lock(&meter).note_sync(began.elapsed());
+                }
                 let has_failed = done.is_err();
                 inbox.push_report(Input::Store(done));
                 if has_failed {
