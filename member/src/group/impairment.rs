@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::delay::is_far_longer;
 use super::raft_state::RaftState;
 use crate::rules::Rule;
-use crate::wire::health::{Impairment, NodeHealth};
+use crate::wire::health::{Delay, Impairment, NodeHealth};
 
 /// True if both members report their impairment, and the first one has more faults. A broken link counts before a different
 /// state, because it fails calls.
@@ -20,13 +20,13 @@ pub(super) fn has_more_faults(one: NodeHealth, other: NodeHealth) -> bool {
 
 /// The delays by which two members are compared. A distance is no fault, so a member with a higher priority counts as no more
 /// distant than the other one. The other's distance still counts, because a long link hides jitter that a short one shows.
-fn delays(one: NodeHealth, other: NodeHealth) -> Option<[Duration; 2]> {
+fn delays(one: NodeHealth, other: NodeHealth) -> Option<[Delay; 2]> {
     let mut delays = [one.impairment?.delay, other.impairment?.delay];
     if one.leader_priority > other.leader_priority && Rule::PriorityOutranksDistance.holds() {
         delays[0].distance = delays[0].distance.min(delays[1].distance);
     }
     let counts_distance = delays.iter().all(|delay| delay.distance.is_some());
-    Some(delays.map(|delay| if counts_distance { delay.total() } else { delay.excess }))
+    Some(delays.map(|delay| Delay { distance: delay.distance.filter(|_| counts_distance), ..delay }))
 }
 
 /// True if the second member would clearly lead better than the first one.
@@ -44,20 +44,34 @@ fn is_worse_if(one: NodeHealth, other: NodeHealth, is_longer: impl Fn(Duration, 
 }
 
 fn is_slower_if(one: NodeHealth, other: NodeHealth, is_longer: impl Fn(Duration, Duration) -> bool) -> bool {
-    delays(one, other).is_some_and(|[delay, other]| is_longer(delay, other)) && !has_more_faults(other, one)
+    delays(one, other).is_some_and(|[delay, other]| is_longer(delay.total(), other.total()))
+        && !has_more_faults(other, one)
 }
 
-/// True if the leadership should not return to this preferred voter. Four fifths of the delay at which a leader yields are enough
-/// for that, so the leadership does not flap when the delay is near the limit. Nor does it return to a voter that would yield it to
-/// a third one.
+/// True from four fifths of the delay at which a leader yields.
+fn is_nearly_far_longer(delay: Duration, other: Duration) -> bool {
+    is_far_longer(delay * 5 / 4, other)
+}
+
+/// True if the first member is the slower one, and its distance alone is nearly enough to yield. The waits that both have may hide
+/// that for a while, but they come and go with the load.
+fn is_far_more_distant(one: NodeHealth, other: NodeHealth) -> bool {
+    let distances = delays(one, other).and_then(|[delay, other]| delay.distance.zip(other.distance));
+    distances.is_some_and(|(distance, other)| is_nearly_far_longer(distance, other))
+        && is_slower_if(one, other, |delay, other| delay > other)
+}
+
+/// True if the leadership should not return to this preferred voter. The limit for that is lower than the one at which a leader
+/// yields, so the leadership does not flap near it. Nor does it return to a voter that would yield it to a third one.
 pub(super) fn bars_return(state: &RaftState, own: NodeHealth, id: u64) -> bool {
     let preferred = state.peers.health(id);
     let would_yield = state.membership.voters().any(|third| {
         let health = state.peers.health(third);
-        is_slower(preferred, health) && state.stays(third, health)
+        (is_slower(preferred, health) || is_far_more_distant(preferred, health)) && state.stays(third, health)
     });
-    (would_yield || is_worse_if(preferred, own, |delay, own| is_far_longer(delay * 5 / 4, own)))
-        && Rule::ImpairedMemberStaysFollower.holds()
+    let would_yield_back =
+        is_worse_if(preferred, own, is_nearly_far_longer) || is_far_more_distant(preferred, own);
+    (would_yield || would_yield_back) && Rule::ImpairedMemberStaysFollower.holds()
 }
 
 /// The first of these members than which no later one is clearly better. The members with a higher priority come first.
@@ -75,7 +89,6 @@ pub(super) fn is_more_impaired(state: &RaftState, id: u64, other: u64) -> bool {
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
-    use crate::wire::health::Delay;
 
     pub(in crate::group) const fn impairment(unreachable: u8, excess_ms: u64) -> Option<Impairment> {
         let delay = Delay { excess: Duration::from_millis(excess_ms), distance: Some(Duration::ZERO) };
@@ -112,6 +125,14 @@ pub(super) mod tests {
         assert!(!bars_return(&state, own, 2));
         state.hear(3, member(200, Some(0), 0));
         assert!(bars_return(&state, own, 2));
+    }
+
+    #[test]
+    fn common_waits_bring_no_leadership_back_to_a_distant_member() {
+        let mut state = RaftState::leader();
+        state.hear(2, member(30, Some(40), 0));
+        assert!(bars_return(&state, member(40, Some(0), 0), 2));
+        assert!(!bars_return(&state, member(100, Some(0), 0), 2));
     }
 
     #[test]
