@@ -111,6 +111,9 @@ pub(crate) struct MemberReport {
     /// True if the sender's replicas follow the table's verdicts. Those of release 0.5.0 do not.
     #[prost(bool, tag = "29")]
     pub(crate) follows_verdicts: bool,
+    /// True if the sender hears no clock that is far ahead of its own. Release 0.5.0 never says so.
+    #[prost(bool, tag = "30")]
+    pub(crate) hears_no_clock_ahead: bool,
 }
 
 /// A replica that has failed at the sender.

@@ -340,6 +340,7 @@ impl Coordinator {
             delay_micros: Some(lock(registry.meter()).usual_waits().longest().as_micros() as u64),
             clock: Some(now.wall),
             agreed_time: self.clock.agreed_time(now),
+            hears_no_clock_ahead: !self.clock.hears_clock_ahead(),
             summary: self.summary.clone(),
             answers: self.comparison.hashes().to_vec(),
             ..reporter::report(&self.config, registry, table, self.part.as_ref(), now)

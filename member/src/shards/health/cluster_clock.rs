@@ -22,6 +22,8 @@ pub(crate) struct ClusterClock {
     agreed: Option<Reading>,
     /// The members whose clocks disagree with a majority now.
     wrong: Vec<MemberId>,
+    /// True if the clock of another member is far ahead of this member's.
+    hears_clock_ahead: bool,
     /// By this time the members that send reports have been heard. It is `None` while the root group has no known leader.
     reports_due_at: Option<Duration>,
 }
@@ -40,11 +42,16 @@ impl ClusterClock {
 
         self.wrong.clear();
         let readings = || clocks.iter().map(|(_, clock)| *clock);
+        self.hears_clock_ahead = readings().any(|clock| clock.saturating_sub(now.wall) > SKEW_MAX / 2);
         let median = majority_time(readings().collect(), root.voters().count());
         if let Some(time) = median.into_iter().chain(readings()).find(has_majority) {
             self.agreed = Some(Reading::new(time, now));
-            self.wrong
-                .extend(clocks.iter().filter(|(_, clock)| !agrees(*clock, time)).map(|(member, _)| *member));
+            // A late report makes a clock seem behind, and never ahead. If two clocks really differ, one of their members hears
+            // a clock that is ahead.
+            if reports.iter().any(|(_, report)| !report.hears_no_clock_ahead) {
+                let wrong = clocks.iter().filter(|(_, clock)| !agrees(*clock, time));
+                self.wrong.extend(wrong.map(|(member, _)| *member));
+            }
         } else if self.agreed.is_none() {
             // This member has started since the last agreement, which another one may remember.
             let remembered =
@@ -79,6 +86,10 @@ impl ClusterClock {
         stamp.or_else(|| self.agreed_time(now)).or_else(own)
     }
 
+    pub(crate) const fn hears_clock_ahead(&self) -> bool {
+        self.hears_clock_ahead
+    }
+
     pub(crate) fn wrong_members(&self) -> &[MemberId] {
         &self.wrong
     }
@@ -111,6 +122,25 @@ mod tests {
         let remembering = MemberReport { agreed_time: Some(11 * HOUR), ..report(11) };
         restarted.review(&reports([report(3), remembering]), &members(3), later);
         assert_eq!(restarted.time(later), 11 * HOUR);
+    }
+
+    #[test]
+    fn a_clock_that_seems_behind_is_wrong_only_if_its_member_hears_the_others_ahead() {
+        let at = |hours: u64| Now { elapsed: Duration::ZERO, wall: hours * HOUR };
+        let right = || MemberReport { hears_no_clock_ahead: true, ..report(10) };
+        for (hours_at_third, wrong) in [(10, &[][..]), (9, &[MemberId(3)][..])] {
+            let mut third = ClusterClock::default();
+            third.review(
+                &reports([right(), right(), report(hours_at_third)]),
+                &members(3),
+                at(hours_at_third),
+            );
+            let behind = MemberReport { hears_no_clock_ahead: !third.hears_clock_ahead(), ..report(9) };
+
+            let mut first = ClusterClock::default();
+            first.review(&reports([right(), right(), behind]), &members(3), at(10));
+            assert_eq!(first.wrong_members(), wrong);
+        }
     }
 
     #[test]

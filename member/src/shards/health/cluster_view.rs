@@ -284,9 +284,7 @@ fn other_problems(context: &Context<'_>, findings: &Findings<'_>) -> Vec<Problem
             problems.push(Problem::FillingDisk(url(member)));
         }
     }
-    // The reports of a slow member may be so late that its clock seems to be behind.
-    let wrong_clocks = findings.wrong_clocks.iter().filter(|member| !findings.slow.contains_key(member));
-    problems.extend(wrong_clocks.map(|member| Problem::WrongClock(url(*member))));
+    problems.extend(findings.wrong_clocks.iter().map(|member| Problem::WrongClock(url(*member))));
     for &shard in &findings.stalled.shards {
         let has_other_cause = context.sources(shard).is_some_and(|sources| sources.lack_source(None));
         if let Some(target) = table.row(shard).and_then(Row::joining_home).filter(|_| !has_other_cause) {

@@ -29,10 +29,10 @@ enum Exception {
 
 impl Exception {
     const fn allows(self, problem: &Problem) -> bool {
-        matches!(
-            (self, problem),
-            (Self::OverloadedUplinks, _) | (Self::UnevenSlowApplies, Problem::SlowMember(_))
-        )
+        match self {
+            Self::OverloadedUplinks => !matches!(problem, Problem::WrongClock(_)),
+            Self::UnevenSlowApplies => matches!(problem, Problem::SlowMember(_)),
+        }
     }
 }
 
@@ -99,13 +99,16 @@ fn check_rest<C: Subject>(
     }
     let mut leaders = C::leaders(world);
     check(exception.is_some() || leaders.iter().all(Option::is_some), || world.describe())?;
+    let settled = leaders.clone();
+    let mut hosts = Vec::from_iter(leaders.iter().map(|leader| leader.map(|(_, at)| at)));
     let mut named = BTreeSet::new();
     let mut moves = vec![0; leaders.len()];
     for _ in 0..RESTING / SECOND {
-        for (group, leader) in watch(world)?.into_iter().enumerate() {
-            // A move counts when its leader goes, and not again when the next one comes.
-            moves[group] += usize::from(leaders[group].is_some() && leaders[group] != leader);
-            leaders[group] = leader;
+        leaders = watch(world)?;
+        for (group, leader) in leaders.iter().enumerate() {
+            // A leader that loses its majority and is elected again has not moved.
+            let Some((_, at)) = *leader else { continue };
+            moves[group] += usize::from(hosts[group].replace(at).is_some_and(|former| former != at));
         }
         named.extend(C::problems(world));
     }
@@ -114,7 +117,7 @@ fn check_rest<C: Subject>(
     let highest = C::members(world).into_iter().map(|at| world.priority(at)).max();
     let are_preferred = world.machines[0].config.is_spread()
         || leaders.iter().all(|leader| leader.map(|(_, at)| world.priority(at)) == highest);
-    if moves == 0 && named.is_empty() && are_preferred {
+    if leaders == settled && named.is_empty() && are_preferred {
         return Ok(());
     }
     let outcome = format!("{moves} moves, the leaders {leaders:?}, and the problems {named:?}");
