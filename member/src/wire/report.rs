@@ -263,11 +263,20 @@ pub(crate) struct Orphan {
     pub(crate) committed: u64,
 }
 
-/// Shortens the cause of a failure to one line that fits into a report.
+/// Shortens the cause of a failure to one line that fits into a report. It keeps the end, which names the write of a panic.
 pub(crate) fn short_cause(cause: &str) -> String {
+    const GAP: &str = " ... ";
+    const END_BYTES: usize = CAUSE_BYTES_MAX / 4;
     let mut line = cause.replace(char::is_control, " ");
-    while line.len() > CAUSE_BYTES_MAX {
-        line.pop();
+    if line.len() > CAUSE_BYTES_MAX {
+        let mut middle = CAUSE_BYTES_MAX - END_BYTES - GAP.len()..line.len() - END_BYTES;
+        while !line.is_char_boundary(middle.start) {
+            middle.start -= 1;
+        }
+        while !line.is_char_boundary(middle.end) {
+            middle.end += 1;
+        }
+        line.replace_range(middle, GAP);
     }
     line
 }
@@ -408,6 +417,15 @@ impl MemberReport {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_long_cause_keeps_both_ends() {
+        for letter in ["e", "é", "€", "\n"] {
+            let short = short_cause(&format!("panic: {} (write 4)", letter.repeat(CAUSE_BYTES_MAX)));
+            assert!(short.starts_with("panic: ") && short.contains(" ... ") && short.ends_with(" (write 4)"));
+            assert!(short.len() <= CAUSE_BYTES_MAX && !short.contains('\n'));
+        }
+    }
 
     #[test]
     fn a_report_keeps_its_bytes_and_one_beyond_a_limit_is_refused() {
