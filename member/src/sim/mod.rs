@@ -11,7 +11,7 @@
 //! The simulator stands in for threads, clocks, sockets and files. All decisions are made by the product's code.
 //!
 //! `RAFTRING_SIM_SEEDS=100` or `17..18` selects the seeds, and `RAFTRING_SIM_PRINT=1` prints what happens.
-//! `RAFTRING_SIM_BRIEF=1` plays one seed of each long case, and a sample of the mishaps.
+//! `RAFTRING_SIM_BRIEF=0` plays every seed of each long case, and all mishaps instead of a sample.
 
 mod cluster;
 mod counts;

@@ -31,7 +31,7 @@ pub(crate) fn seeds() -> Range<u64> {
 
 /// A brief run plays each long case with one seed, and with all rules. It is what fits into CI.
 fn is_brief() -> bool {
-    env::var_os("RAFTRING_SIM_BRIEF").is_some_and(|value| value == "1")
+    env::var_os("RAFTRING_SIM_BRIEF").is_none_or(|value| value != "0")
 }
 
 /// The seeds of a long case.
