@@ -41,7 +41,7 @@ refusing_io_uring() {
 
 # build_tests [cargo's arguments...]: the short tests start these examples.
 build_tests() {
-    local examples=(map names notes operated_notes sqlite without_io_uring)
+    local examples=(map names notes operated_notes patient_notes sqlite without_io_uring)
     step "build and lints" without_warnings cargo build "${everything[@]}" --locked --tests "${examples[@]/#/--example=}" "$@"
 }
 

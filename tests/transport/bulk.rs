@@ -105,17 +105,30 @@ fn flood(driver: Driver) {
     };
     let mut waits = Vec::new();
     let deadline = Instant::now() + PATIENCE;
-    while waits.len() < 50 || receiver.counts().iter().any(|count| *count < 4 * WINDOW) {
+    while waits.len() < 50 || !has_each_its_share(receiver.counts()) {
         assert!(Instant::now() < deadline, "a peer starves: {:?}", receiver.counts());
         fill_windows();
         thread::sleep(Duration::from_millis(1));
         assert_eq!(peers[0].send([heartbeat.clone()]).accepted, 1);
+        // The time that the sender's core waits for a CPU does not count.
+        while !has_sent_heartbeats(&peers[0], waits.len() as u64 + 1) {
+            assert!(Instant::now() < deadline, "a heartbeat is not sent");
+        }
         let before: u64 = receiver.counts().iter().sum();
         waits.push(delivered.recv_timeout(PATIENCE).expect("a heartbeat").saturating_sub(before));
     }
     waits.sort_unstable();
     let drain = (Duration::from_millis(1).as_micros() / APPEND_TIME.as_micros()) as u64;
     assert!(waits[waits.len() / 2] < 2 * drain, "{driver:?}: appends before each heartbeat: {waits:?}");
-    let (least, most) = (receiver.counts().into_iter().min(), receiver.counts().into_iter().max());
-    assert!(most < least.map(|least| 3 * least), "{driver:?}: {:?}", receiver.counts());
+}
+
+/// A pause of the sender skews the shares only for a while, and an unfair receiver for good.
+fn has_each_its_share(counts: [u64; PEERS]) -> bool {
+    let most = counts.into_iter().max().expect("there are peers");
+    counts.into_iter().all(|count| count >= 4 * WINDOW && 3 * count > most)
+}
+
+fn has_sent_heartbeats(peer: &Transport, count: u64) -> bool {
+    let stats = peer_stats(peer, 1).message;
+    stats.writer.messages >= count && stats.unflushed_bytes == 0
 }

@@ -18,7 +18,16 @@ struct Notes {
 
 impl Notes {
     fn start(site: &Site, url: &str, others: &[String]) -> Self {
-        let mut command = site.program(example("operated_notes"));
+        Self::start_example("operated_notes", site, url, others)
+    }
+
+    /// The calls of this member wait for as long as a test does.
+    fn start_patient(site: &Site, url: &str, others: &[String]) -> Self {
+        Self::start_example("patient_notes", site, url, others)
+    }
+
+    fn start_example(name: &str, site: &Site, url: &str, others: &[String]) -> Self {
+        let mut command = site.program(example(name));
         command.arg(url).args(others).stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut process = Process::spawn(&mut command);
         Self { lines: process.take_lines(), process }
@@ -93,7 +102,9 @@ fn an_operator_sees_a_lagging_member_and_replaces_it_when_it_is_dead() {
 #[test]
 fn a_cluster_moves_to_https_under_writes_and_is_restored_from_a_backup() {
     let mut site = Site::new();
-    let (mut urls, mut members) = start_three(&site);
+    let mut urls = [0, 1, 2].map(|at| site.url(at));
+    let mut members = urls.each_ref().map(|url| Notes::start_patient(&site, url, &urls));
+    site.expect(0, "wait --can-lose-voter");
     site.issue_certificate("members");
     // As in the guide, they stay `http://` to the end.
     site.set("RAFTRING_ENDPOINTS", urls[..2].join(","));
@@ -108,7 +119,7 @@ fn a_cluster_moves_to_https_under_writes_and_is_restored_from_a_backup() {
                     urls[at] = new;
                 }
                 restarted.stop();
-                *restarted = Notes::start(&site, &urls[at], &urls);
+                *restarted = Notes::start_patient(&site, &urls[at], &urls);
                 site.expect(0, "wait --can-lose-voter");
             });
             while !restart.is_finished() {
@@ -134,7 +145,7 @@ fn a_cluster_moves_to_https_under_writes_and_is_restored_from_a_backup() {
     let addresses = urls.join(" ").replace("https://", "");
     let restored = site.json(0, &format!("restore --name notes notes.backup notes-9001 {addresses}"));
     assert_eq!((&restored["index"], &restored["urls"]), (&saved["index"], &json!(urls)));
-    let mut members = urls.each_ref().map(|url| Notes::start(&site, url, &urls));
+    let mut members = urls.each_ref().map(|url| Notes::start_patient(&site, url, &urls));
     site.expect(0, "wait --can-lose-voter");
     assert_eq!(members[2].write("new"), notes + "new;");
 }

@@ -9,7 +9,7 @@ use raftring_member::{
 };
 use raftring_testkit::eventually;
 
-use super::{Counters, start_sharded, text, wait_for_health};
+use super::{Counters, start_sharded, text};
 use crate::cluster::{Site, together};
 
 const KEYS: usize = 200;
@@ -38,6 +38,13 @@ fn open<S: Sharded + Clone + Sync>(site: &Site, at: usize, state: S) -> Result<S
     Shards::open(site.dir(at), config(site, at), Layout::spread(32, 3), move |_, _: &Path| Ok(state.clone()))
 }
 
+/// Waits for one replica after the other. On a slow CPU, there may be no moment at which none of them lags.
+fn wait_for_all_replicas(members: &[Shards<Counters>]) {
+    for shard in members.iter().flat_map(|member| member.all()) {
+        eventually(|| shard.local().is_some() && shard.status().voters.len() == members.len());
+    }
+}
+
 #[track_caller]
 fn assert_each_key_is_in_its_shard(member: &Shards<Counters>) {
     let mut found = 0;
@@ -64,7 +71,7 @@ fn eight_shards_become_32_with_each_key_in_its_place_once() {
             restore(site.dir(0), &config(&site, 0), split()).expect("a backup");
         }
         let members = together::<_, 3>(|at| open(&site, at, Counters::default()).expect("a member"));
-        wait_for_health(&members[0]);
+        wait_for_all_replicas(&members);
         // The other replicas have got their state from the restored ones.
         members[0].stop().wait().expect("a stop");
         assert_each_key_is_in_its_shard(&members[1]);
