@@ -49,10 +49,12 @@ fn shards_names_the_hot_shard_and_the_one_whose_queries_hold_its_writes() {
     );
 
     let write = || drop(shard(2).write("b").wait());
-    let hot = under_load(write, || shards_when(&site, "", |it| it["shards"][0]["shard"] == 2));
+    // A follower may apply the first write during the first look.
+    let is_only_one_hot =
+        |it: &Value| it["shards"][0]["shard"] == 2 && it["shards"][1]["writes_per_second"] == 0.0;
+    let hot = under_load(write, || shards_when(&site, "", is_only_one_hot));
     assert!(hot["shards"][0]["writes_per_second"].as_f64() > Some(0.0), "{hot}");
     assert_eq!(hot["shards"][0]["replicas"].as_array().map(Vec::len), Some(3));
-    assert_eq!(hot["shards"][1]["writes_per_second"], 0.0);
 
     members[1].faults.holds_queries.store(true, SeqCst);
     let query = shard(3).query("nothing");
