@@ -42,10 +42,6 @@ const MEASURED: u64 = 25 * SECOND;
 /// The late run's p99 may exceed twice the twin's by this.
 const P99_MARGIN: u64 = 40 * MS;
 const SLIGHT_P99_MARGIN: u64 = 100 * MS;
-const NARROW_P99_MARGIN: u64 = 200 * MS;
-
-/// The largest write takes 16 ms on such a line.
-const NARROW_BITS_PER_SECOND: u64 = 1_000_000;
 
 /// A kind of member, as these runs use it.
 pub(super) trait Subject: Cluster {
@@ -147,18 +143,12 @@ enum Exception {
     /// Stalls that fill a hundredth of the time raise the p99. But a leader cannot yield for each single stall, and it may have
     /// seen only a few of them when the grace ends.
     RareStalls,
-    /// A write takes tens of milliseconds to pass a narrow line. While that line is mostly idle, a small echo passes at once.
-    IdleNarrowLine,
 }
 
 fn exception(ways: &[Lateness], late: Figures, dead: Figures) -> Option<Exception> {
     if ways.iter().any(|way| way.stalls_rarely()) {
         Some(Exception::RareStalls)
-    } else if late.p99 <= 2 * dead.p99 + SLIGHT_P99_MARGIN {
-        Some(Exception::Slight)
     } else {
-        let is_narrow = |way: &Lateness| matches!(way, Lateness::Bandwidth(_, ..NARROW_BITS_PER_SECOND));
-        let is_bounded = late.p99 <= 2 * dead.p99 + NARROW_P99_MARGIN;
-        (ways.iter().any(is_narrow) && is_bounded).then_some(Exception::IdleNarrowLine)
+        (late.p99 <= 2 * dead.p99 + SLIGHT_P99_MARGIN).then_some(Exception::Slight)
     }
 }
