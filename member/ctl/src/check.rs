@@ -85,7 +85,9 @@ pub(crate) fn run(client: &Client, out: &Output, lists: &[String]) -> Result<(),
     let mut lines = Vec::from_iter(verdicts.iter().flat_map(Verdict::lines));
     lines.extend(silent.iter().map(|url| format!("{url} does not respond, and was not compared")));
     let replicas: usize = verdicts.iter().map(|verdict| verdict.digests.len()).sum();
-    if different == 0 && replicas > 0 {
+    if different == 0 && replicas == 1 {
+        lines.push("Only one replica was checked, so nothing was compared.".to_owned());
+    } else if different == 0 && replicas > 1 {
         let scope = survey.view.shards.as_ref().map(|_| format!(" of {}", counted(verdicts.len())));
         lines.push(format!("No difference among {replicas} replicas{}.", scope.unwrap_or_default()));
     }
