@@ -246,6 +246,8 @@ pub(crate) enum Rule {
     StuckLeaderForcesTransfer,
     /// A state machine that applies nothing is named, and its backups are refused.
     HungStateIsNoticed,
+    /// A dropped replica whose state machine has stopped is closed only when that goes on, or counts as hung.
+    DroppedReplicaShowsHang,
     /// A member that was late goes on reporting its delay for a while, and for longer each time.
     LateMemberStaysSuspect,
     /// A member that has just started does not count as quicker than one that has measured its waits for far longer.

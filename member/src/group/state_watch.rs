@@ -43,4 +43,9 @@ impl StateWatch {
     pub(super) fn hangs(&self, state: &RaftState) -> bool {
         self.idle_ticks >= state.ticks_in(HANG_TIME) && Rule::HungStateIsNoticed.holds()
     }
+
+    /// True while the state machine makes no progress, and it is too early to call that a hang.
+    pub(super) fn is_undecided(&self, state: &RaftState) -> bool {
+        (1..state.ticks_in(HANG_TIME)).contains(&self.idle_ticks)
+    }
 }

@@ -103,6 +103,11 @@ impl<S: StateMachine> Node<S> {
         !self.snapshots.has_backups()
     }
 
+    /// [`StateWatch::is_undecided`](crate::group::state_watch::StateWatch::is_undecided).
+    pub(crate) fn may_state_hang(&self) -> bool {
+        self.state_watch.is_undecided(&self.state)
+    }
+
     /// Takes the callers that wait for the leadership or its loss, so that they can outlive this node.
     pub(crate) fn take_waits(&mut self) -> Vec<Wait> {
         self.waits.take()

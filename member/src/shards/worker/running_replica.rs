@@ -370,8 +370,11 @@ impl<S: Sharded> RunningReplica<S> {
     // The end of a replica.
 
     /// Fails the calls of a replica that the table has dropped. Returns true once no backup and no output waits any more.
+    ///
+    /// Nothing watches the state machine of a closed replica, so one that may hang stays open until that is decided.
     pub(super) fn prepare_to_close(&mut self) -> bool {
-        self.node.give_up_calls() && !self.driver.holds_outputs()
+        let is_watched = self.node.may_state_hang() && Rule::DroppedReplicaShowsHang.holds();
+        self.node.give_up_calls() && !self.driver.holds_outputs() && !is_watched
     }
 
     /// Returns the replica's share to the member's budget.

@@ -177,6 +177,27 @@ fn the_replicas_of_a_member_that_hangs_or_cannot_keep_up_are_replaced() {
     }
 }
 
+#[test]
+#[ignore = "long"]
+fn a_state_machine_that_hangs_shortly_before_its_replica_is_dropped_is_named() {
+    assert_needs(&[Rule::DroppedReplicaShowsHang], Shape::SPREAD, |world| {
+        world.hold_moves(0)?;
+        let at = world.homes_of(0)[1];
+        let home = MemberId(world.member(at).id);
+        world.machines[at].app.hangs_until.insert(Thread::State(0), FOR_EVER);
+        world.write(world.homes_of(0)[0], 0, None);
+        world.run_for(SECOND)?;
+        world.change_row(0, |row| row.retire(|replica| replica.home == home))?;
+        world.run_for(20 * SECOND)?;
+
+        let problems = world.problems();
+        let hung = Problem::HungStateMachine(world.url(at));
+        check(problems.contains(&hung), || format!("the health names {problems:?}"))?;
+        world.release_moves()?;
+        world.repair()
+    });
+}
+
 /// Hoverbear/old-raft-rs#27 and elastic/elasticsearch#20657.
 #[test]
 #[ignore = "long"]
