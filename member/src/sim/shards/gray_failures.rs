@@ -130,14 +130,17 @@ fn a_member_with_slow_fsyncs_yields_its_leaderships_and_gets_them_back() {
 #[test]
 #[ignore = "long"]
 fn a_member_that_is_paused_most_of_the_time_yields_its_leaderships() {
-    assert_needs(&[Rule::ImpairedLeaderYields], Shape::SPREAD, |world| {
+    let yields = |world: &mut World<'_>, pause| {
         for _ in 0..25 {
-            world.machines[1].paused_until = world.now + 700 * MS;
+            world.machines[1].paused_until = world.now + pause;
             world.advance_to(world.now + 800 * MS)?;
         }
         let is_named = world.problems().into_iter().eq([Problem::SlowMember(world.url(1))]);
         check(is_named && world.led()[1] == 0, || format!("{:?} {}", world.problems(), world.describe()))
-    });
+    };
+    assert_needs(&[Rule::ImpairedLeaderYields], Shape::SPREAD, |world| yields(world, 450 * MS));
+    // With longer pauses the member loses its leaderships even if it does not yield.
+    assert_passes(Shape::SPREAD, |world| yields(world, 700 * MS));
 }
 
 #[test]

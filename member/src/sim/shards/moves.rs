@@ -6,7 +6,6 @@ use super::World;
 use super::cases::{SHARDS, in_shape};
 use super::run::{REPLACE_AFTER, Shape};
 use super::threads::Thread;
-use crate::MoveObstacle;
 use crate::rules::Rule;
 use crate::sim::Broken;
 use crate::sim::faults::End;
@@ -15,6 +14,7 @@ use crate::sim::network::Cut;
 use crate::sim::sweeps::{assert_is_noticed, first_seeds, without};
 use crate::sim::world::{FOR_EVER, MS, SECOND};
 use crate::wire::ids::{MemberId, ReplicaId};
+use crate::{Error, MoveObstacle};
 
 const GROWING: Shape = Shape { initial: 3, ..Shape::SPREAD };
 
@@ -196,6 +196,7 @@ fn any_member_can_be_stopped_during_a_rebalance_when_the_health_says_so() {
         for at in 3..6 {
             world.switch_on(at);
         }
+        let mut too_early = 0;
         for at in 0..6 {
             world.run_for(SECOND)?;
             world.run_until(|world| {
@@ -205,13 +206,24 @@ fn any_member_can_be_stopped_during_a_rebalance_when_the_health_says_so() {
             world.machines[at].is_off = true;
             world.run_until(|world| world.machines[at].process.is_none())?;
             world.run_until_served()?;
-            world.switch_on(at);
+            too_early += start_until_ready(world, at)?;
         }
         world.run_until_healthy()?;
-        check(world.counts.unknown == 0, || {
-            format!("{} writes have an unknown outcome", world.counts.unknown)
-        })
+        let unknown = world.counts.unknown - too_early;
+        check(unknown == 0, || format!("{unknown} writes have an unknown outcome"))
     });
+}
+
+/// Returns how many of this member's own writes have had an unknown outcome meanwhile. The simulated clients call a member that is
+/// not ready yet, and a snapshot that it then receives may contain their writes.
+fn start_until_ready(world: &mut World<'_>, at: usize) -> Result<u64, Broken> {
+    let earlier = world.cluster.failures.len();
+    world.switch_on(at);
+    world.run_until(|world| {
+        world.machines[at].app.member().is_some_and(|it| it.cluster_view.unready.is_none())
+    })?;
+    let own = world.cluster.failures[earlier..].iter().filter(|call| call.at == at && call.is_write);
+    Ok(own.filter(|call| matches!(call.error, Error::Unknown)).count() as u64)
 }
 
 #[test]

@@ -198,8 +198,11 @@ fn no_recovery_begins_that_its_survivor_could_not_finish() {
             world.pause_clients()?;
             world.switch_off(one);
             world.switch_off(other);
-            impair(world, survivor);
-            world.run_for(LONG_OUTAGE)?;
+            // The replicas that leave a full disk make room, so it is filled a second time.
+            for _ in 0..2 {
+                impair(world, survivor);
+                world.run_for(LONG_OUTAGE)?;
+            }
             expect_refusal(&world.recover(others[1], 0)?, |it| {
                 *it == Refusal::SurvivorIsImpaired(URLS[survivor].into())
             })?;
