@@ -256,6 +256,8 @@ pub(crate) enum Rule {
     InheritedDelayIsExcused,
     /// A wait for the disk does not count as one that has come with the leadership.
     SlowDiskIsNotInherited,
+    /// A long pause of the process does not count as a wait that has come with the leadership.
+    LongPauseIsNotInherited,
     /// An inherited delay excuses a leader only while it is measured, and not while it is merely remembered.
     ExcuseEndsWithLoad,
     /// The waits on a link no longer count once the steady fault of its other end is over.

@@ -23,7 +23,8 @@ const PERSISTED_TICKS: usize = 5;
 #[derive(Clone, Copy, Default)]
 pub(super) struct PresentWaits {
     pub(super) longest: Duration,
-    pub(super) disk: Duration,
+    /// [`DelayMeter::wait_in_any_role`](super::delay::DelayMeter::wait_in_any_role).
+    pub(super) in_any_role: Duration,
 }
 
 struct Measured {
@@ -101,7 +102,7 @@ impl NodeHealthTracker {
             if counts_links { meter.cut_off_members(state.tick * ELECTION_TICKS as u32).count() } else { 0 };
         self.measured = Measured {
             delay: meter.with_suspicion(delay).rounded(),
-            waits: PresentWaits { longest: delay.rounded().excess, disk: meter.disk_wait() },
+            waits: PresentWaits { longest: delay.rounded().excess, in_any_role: meter.wait_in_any_role() },
             is_suspect: meter.is_suspect(),
             cut_off: cut_off as u8,
         };

@@ -49,6 +49,10 @@ const WARM_UP_SLOTS: u64 = 20;
 /// A member sends an echo at each tick for this many slots after it had a reason to, and otherwise only now and then.
 const ALERT_SLOTS: u64 = 10;
 
+/// Load can cause pauses up to this length. A CPU limit stops a process for the rest of a period of 100 ms, and a thread may miss
+/// its turn in the next one.
+const THROTTLED_PAUSE_MAX: Duration = Duration::from_millis(250);
+
 pub(crate) type SharedMeter = Arc<Mutex<DelayMeter>>;
 
 /// The ticks of the meter's thread. They are a little longer than the node's, so that they meet every phase of a periodic pause. A
@@ -246,9 +250,16 @@ impl DelayMeter {
         Delay { excess: delay.excess.max(self.suspicion.delay()), ..delay }
     }
 
-    /// The wait for the disk, without the pauses of the process that lengthen it.
-    pub(super) const fn disk_wait(&self) -> Duration {
-        self.syncs.percentiles().high.saturating_sub(self.pauses.percentiles().high)
+    /// The longest wait that this member would also have as a follower: that for its disk, or a pause that no CPU limit explains.
+    pub(super) fn wait_in_any_role(&self) -> Duration {
+        let pause = self.pauses.percentiles().high;
+        // A pause of the process lengthens its fsyncs too.
+        let disk = self.syncs.percentiles().high.saturating_sub(pause);
+        if pause > THROTTLED_PAUSE_MAX && Rule::LongPauseIsNotInherited.holds() {
+            disk.max(pause)
+        } else {
+            disk
+        }
     }
 
     /// True while this member is late, and for a while afterwards.

@@ -1,7 +1,8 @@
 //! Notices a delay that has come with the leadership, so that a group under heavy load does not flee from member to member.
 //!
 //! A late leader cannot tell its load from a fault, so it yields. If its successor then becomes as late, the load is to blame, and
-//! the successor stays. The followers write the same entries, so a wait for the disk never comes with the leadership.
+//! the successor stays. The followers write the same entries, so a wait for the disk never comes with the leadership. Nor does a
+//! long pause of the whole process.
 
 use std::time::Duration;
 
@@ -79,9 +80,9 @@ impl InheritedDelay {
         }
         election.is_inherited &= now < election.loaded_at + state.tick * UNLOADED_TICKS;
         election.is_inherited &= now < election.time + state.tick * EXCUSED_TICKS_MAX;
-        let is_of_disk = waits.disk > own / 2 && Rule::SlowDiskIsNotInherited.holds();
+        let is_own_fault = waits.in_any_role > own / 2 && Rule::SlowDiskIsNotInherited.holds();
         self.is_excused = election.is_inherited
-            && !is_of_disk
+            && !is_own_fault
             && !is_far_longer(own, former_delay)
             && Rule::InheritedDelayIsExcused.holds();
         self.is_excused

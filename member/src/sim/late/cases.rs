@@ -148,6 +148,25 @@ pub(in crate::sim) fn a_fault_that_moves_to_the_next_leader_makes_it_yield_too<C
     }
 }
 
+/// The first leader has a slow disk, and its successor is paused again and again just after its election.
+pub(in crate::sim) fn a_new_leader_with_long_pauses_yields<C: Subject>(build: Build<C>) {
+    assert_needs(
+        Rule::LongPauseIsNotInherited,
+        build,
+        |_| {},
+        |world, load, first| {
+            Lateness::Sync(700 * MS).begin(world, first);
+            load.run(world, 6 * SECOND)?;
+            let second = first_leader(world).1.filter(|at| *at != first).ok_or("the first leader stays")?;
+            Lateness::Sync(0).begin(world, first);
+            load.add_pauses(second, (700 * MS, 800 * MS), world.now);
+            // Later its followers would replace it, unless reads kept up the rate of its heartbeats.
+            load.run(world, 7 * SECOND)?;
+            check(first_leader(world).1.is_some_and(|at| at != second), || world.describe())
+        },
+    );
+}
+
 /// Late packets move to the next leader just after its election, which looks like load. They stay as late, or become far less so.
 pub(in crate::sim) fn a_fault_that_looks_like_load_is_excused_only_for_a_while<C: Subject>(build: Build<C>) {
     let yields_within = |lasting_delay, time| {

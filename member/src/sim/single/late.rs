@@ -113,3 +113,9 @@ fn a_fault_that_moves_to_the_next_leader_makes_it_yield_too() {
 fn a_fault_that_looks_like_load_is_excused_only_for_a_while() {
     cases::a_fault_that_looks_like_load_is_excused_only_for_a_while(build);
 }
+
+#[test]
+#[ignore = "long"]
+fn a_new_leader_with_long_pauses_yields() {
+    cases::a_new_leader_with_long_pauses_yields(build);
+}
