@@ -184,9 +184,11 @@ impl World<'_> {
         };
         let is_removing =
             self.cluster.removals.iter().any(|removal| root.members.contains_key(&removal.member));
+        // A learner counts too, because its promotion may already be in the log.
+        let all_have_disks = root.member_ids().all(|member| has_disk(&member));
         table.members.len() >= 3
             && root.voting_members().eq(table.members.iter().copied())
-            && table.members.iter().all(has_disk)
+            && all_have_disks
             && !is_removing
             && !self.cluster.has_rebuild
             && (0..).zip(&table.shards).all(is_placed)

@@ -157,8 +157,8 @@ impl World<'_> {
         self.run_until_healthy()
     }
 
-    /// The states only grow. After a stalled move they may be too large to move again, and the health then rightly asks for room.
-    fn enlarge_volumes(&mut self) {
+    /// The states only grow. Late in a run they may be too large to move again, and the health then rightly asks for room.
+    pub(super) fn enlarge_volumes(&mut self) {
         for machine in &mut self.machines {
             machine.crowd(4 * volume_bytes(), FOR_EVER);
         }

@@ -77,6 +77,7 @@ impl World<'_> {
         }
         self.counts.restores += 1;
         self.counts.restores_in_parts += u64::from(in_parts);
+        self.enlarge_volumes();
         self.run_until_healthy()
     }
 
