@@ -246,7 +246,7 @@ pub(crate) enum Rule {
     StuckLeaderForcesTransfer,
     /// A state machine that applies nothing is named, and its backups are refused.
     HungStateIsNoticed,
-    /// A dropped replica whose state machine has stopped is closed only when that goes on, or counts as hung.
+    /// A dropped replica stays open until its stalled state machine makes progress or counts as hung.
     DroppedReplicaShowsHang,
     /// A member that was late goes on reporting its delay for a while, and for longer each time.
     LateMemberStaysSuspect,
@@ -254,7 +254,7 @@ pub(crate) enum Rule {
     NewMemberIsNoQuicker,
     /// A leader stays if its delay has come with the leadership.
     InheritedDelayIsExcused,
-    /// A wait for the disk does not count as one that has come with the leadership.
+    /// A wait that a follower has too, as for its disk, does not count as one that has come with the leadership.
     SlowDiskIsNotInherited,
     /// A long pause of the process does not count as a wait that has come with the leadership.
     LongPauseIsNotInherited,

@@ -160,7 +160,7 @@ pub(in crate::sim) fn a_new_leader_with_long_pauses_yields<C: Subject>(build: Bu
             let second = first_leader(world).1.filter(|at| *at != first).ok_or("the first leader stays")?;
             Lateness::Sync(0).begin(world, first);
             load.add_pauses(second, (700 * MS, 800 * MS), world.now);
-            // Later its followers would replace it, unless reads kept up the rate of its heartbeats.
+            // The check comes before the followers replace this leader by an election.
             load.run(world, 7 * SECOND)?;
             check(first_leader(world).1.is_some_and(|at| at != second), || world.describe())
         },
