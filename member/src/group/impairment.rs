@@ -95,7 +95,11 @@ pub(super) mod tests {
         Some(Impairment { unreachable, is_different: false, delay })
     }
 
-    fn member(excess_ms: u64, distance_ms: Option<u64>, leader_priority: u8) -> NodeHealth {
+    pub(in crate::group) fn member(
+        excess_ms: u64,
+        distance_ms: Option<u64>,
+        leader_priority: u8,
+    ) -> NodeHealth {
         let delay = Delay {
             excess: Duration::from_millis(excess_ms),
             distance: distance_ms.map(Duration::from_millis),

@@ -10,6 +10,7 @@ use raft::INVALID_ID;
 
 use crate::group::delay::{WINDOW_SLOTS, is_far_longer};
 use crate::group::health::PresentWaits;
+use crate::group::impairment::is_slower;
 use crate::group::raft_state::RaftState;
 use crate::limits::ELECTION_TICKS;
 use crate::rules::Rule;
@@ -58,6 +59,8 @@ impl InheritedDelay {
             return false;
         }
         let now = state.now.elapsed;
+        // A long link hides jitter, so a distant voter may report a shorter wait although it is no quicker.
+        let is_later_than = |other| is_far_longer(excess(own), excess(other)) && is_slower(own, other);
         let own = excess(own);
         let election = self.election.get_or_insert(Election {
             time: now,
@@ -74,8 +77,7 @@ impl InheritedDelay {
         election.is_inherited |= is_new && is_far_longer(former_delay, own_delay) && own >= former_delay / 2;
         let mut others = state.membership.voters().filter(|id| *id != state.id());
         let present = if Rule::ExcuseEndsWithLoad.holds() { waits.longest } else { own };
-        if present >= former_delay / 4 && others.any(|id| is_far_longer(own, excess(state.peers.health(id))))
-        {
+        if present >= former_delay / 4 && others.any(|id| is_later_than(state.peers.health(id))) {
             election.loaded_at = now;
         }
         election.is_inherited &= now < election.loaded_at + state.tick * UNLOADED_TICKS;
@@ -91,5 +93,33 @@ impl InheritedDelay {
     /// True while this leader has about the delay that made its predecessor yield, and has had it since its election.
     pub(super) const fn is_excused(&self) -> bool {
         self.is_excused
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::group::impairment::tests::member;
+
+    /// True if a leader that has inherited a delay of 50 ms is still excused after a minute, beside this third voter.
+    fn stays_excused(third: NodeHealth) -> bool {
+        let mut state = RaftState::leader();
+        let mut inherited = InheritedDelay { predecessor: 2, ..InheritedDelay::default() };
+        let late = member(50, Some(0), 0);
+        let waits = || PresentWaits { longest: excess(late), in_any_role: Duration::ZERO };
+        inherited.tick(&state, member(0, Some(0), 0), waits());
+        for _ in 0..2 * WINDOW_SLOTS {
+            state.pass(1);
+            state.hear(2, late);
+            state.hear(3, third);
+            inherited.tick(&state, late, waits());
+        }
+        inherited.is_excused()
+    }
+
+    #[test]
+    fn a_wait_that_only_a_distant_voter_lacks_is_no_load() {
+        assert!(stays_excused(member(0, Some(0), 0)));
+        assert!(!stays_excused(member(0, Some(60), 0)));
     }
 }
