@@ -6,7 +6,7 @@
 
 use raftring::raft_rs::Member as _;
 
-use super::{MACHINES, World};
+use super::{END, MACHINES, World};
 use crate::sim::Broken;
 use crate::sim::faults::{End, SLOW_SYNC};
 use crate::sim::history::{Step, check};
@@ -80,6 +80,8 @@ impl World<'_> {
     /// Call it after the other faults have ended.
     pub(super) fn check_liveness(&mut self) -> Result<(), Broken> {
         while self.cluster.lasting.is_none() {
+            check(self.now < END, || format!("the membership does not settle: {}", self.describe()))?;
+            self.remove_abandoned_member();
             // A member that needs a snapshot may be needed for the majority.
             let lags = self.random(MACHINES as u64) as usize;
             let time = if self.settled_voters() >= 3 { 3_000 * MS } else { 100 * MS };

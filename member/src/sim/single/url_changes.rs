@@ -81,6 +81,19 @@ impl World<'_> {
         }
     }
 
+    /// A delayed URL change can replace a later one after its member has restarted. If that member also loses its disk, the machine
+    /// joins as a further member, because no member has its URL. Only the operator knows that the former one is gone.
+    pub(super) fn remove_abandoned_member(&mut self) {
+        let Some(leader) = self.leader() else { return };
+        let members = self.process(leader).view().membership.members.clone();
+        for (id, member) in members {
+            if !self.machines.iter().any(|it| it.id == Some(id) || member.has_url(&it.config.url)) {
+                self.print(format_args!("no machine has a URL of {member:?}"));
+                self.input(leader, Input::ConfChange(ConfChangeRequest::Remove, member.url, begin().0));
+            }
+        }
+    }
+
     /// Also changes the lists of all machines.
     pub(super) fn restart_at(&mut self, at: usize, url: &str) {
         let former = self.url(at);
