@@ -125,8 +125,23 @@ impl World<'_> {
             }
             _ => Impairment::FailedReplica(one, self.random(self.cluster.shard_count.into()) as u16),
         };
+        if let Impairment::BrokenLink(one, other) | Impairment::OneWayLink(one, other) = impairment {
+            self.forget_stalls_of_links([one, other])?;
+        }
         let drained = Some(healthy).filter(|_| self.random(2) == 0);
         self.survive(impairment, drained).map_err(|broken| format!("{impairment:?}: {broken}"))
+    }
+
+    /// A cut begins as a stall of its link. Together with its earlier stalls, an end of it would rightly be named as slow.
+    fn forget_stalls_of_links(&mut self, ends: [usize; 2]) -> Result<(), Broken> {
+        let has_stalled = |member: &Member| {
+            let parts = lock(member.registry.meter()).parts();
+            parts.into_iter().any(|(name, wait)| name == "network" && wait > HEALTHY_WAIT_MAX)
+        };
+        self.poll_until(|world| {
+            world.now >= world.faults_end + MEMORY
+                || !world.members().any(|(at, member)| ends.contains(&at) && has_stalled(member))
+        })
     }
 
     /// `drained` is a healthy machine that is removed meanwhile, if the cluster could spare it together with the impaired one.
