@@ -90,6 +90,10 @@ pub(crate) enum Rule {
     SlowAppendIsNotResent,
     /// A leader that accepts no more writes, or provides no snapshot, transfers its leadership.
     StalledLeaderTransfers,
+    /// After a slow read of old entries, the next one is larger.
+    SlowReadsGrow,
+    /// A late leader also sends the entries that follow its snapshot, before it yields.
+    CatchUpEndsBeforeYield,
     /// A snapshot whose file is missing or damaged is taken again.
     LostSnapshotIsReplaced,
     /// A leader does not stamp writes with a clock that is far from the majority's.

@@ -1,5 +1,6 @@
 //! What a leader's followers need of its disk: old entries, which another thread reads a chunk at a time, or a snapshot.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use raft::ProgressState;
@@ -10,6 +11,9 @@ use crate::rules::Rule;
 
 /// The next chunk is read while fewer appends than this are in flight. It is also read at each tick, because appends may be lost.
 const IN_FLIGHT_MAX: usize = 32;
+
+/// The most chunks in one read for a follower.
+const FETCH_CHUNKS_MAX: u64 = 8;
 
 /// The assumed rate at which a follower restores a snapshot. The leader keeps the log for a silent follower for an election
 /// timeout, plus the time that the last snapshot takes at this rate.
@@ -45,7 +49,12 @@ pub(super) struct Fetch {
 }
 
 /// `is_shard_full` says that the followers with a full disk take entries now.
-pub(super) fn plan_fetches(state: &RaftState, is_shard_full: bool, has_ticked: bool) -> FetchPlan {
+pub(super) fn plan_fetches(
+    state: &RaftState,
+    size: &FetchSize,
+    is_shard_full: bool,
+    has_ticked: bool,
+) -> FetchPlan {
     let log = state.log();
     let only_on_disk = log.entries.first()..log.entries.first_in_memory();
     let mut plan = FetchPlan::default();
@@ -53,13 +62,45 @@ pub(super) fn plan_fetches(state: &RaftState, is_shard_full: bool, has_ticked: b
         let health = state.peers.health(id);
         let takes_entries = !health.is_behind || health.is_disk_full && is_shard_full;
         let has_room = takes_entries && (progress.ins.count() < IN_FLIGHT_MAX || has_ticked);
-        if log.has_fetched(id, progress.next_idx) {
+        let has_next = log.has_fetched(id, progress.next_idx);
+        // Sent entries are kept if it would take long to read them again after a rejection.
+        if has_next || size.chunks(state) > 1 && log.has_fetched(id, first_needed(progress)) {
             plan.in_use.push(id);
-        } else if has_room && progress.state != ProgressState::Snapshot && state.peers.responds(id) {
+        }
+        if !has_next && has_room && progress.state != ProgressState::Snapshot && state.peers.responds(id) {
             plan.needed.push(Fetch { follower: id, index: progress.next_idx });
         }
     }
     plan
+}
+
+/// Sizes the reads of old entries. The other voters commit without a leader's slow disk, so at one chunk for each read a follower
+/// could fall further behind for ever.
+#[derive(Default)]
+pub(super) struct FetchSize {
+    /// When the unfinished read for each follower began.
+    began: BTreeMap<u64, Duration>,
+    last_took: Duration,
+}
+
+impl FetchSize {
+    /// Returns how many chunks to read.
+    pub(super) fn begin(&mut self, state: &RaftState, follower: u64) -> u64 {
+        self.began.insert(follower, state.now.elapsed);
+        self.chunks(state)
+    }
+
+    /// One chunk for each tick that the last read took.
+    fn chunks(&self, state: &RaftState) -> u64 {
+        let ticks = if Rule::SlowReadsGrow.holds() { state.ticks_in(self.last_took) } else { 0 };
+        (ticks as u64).clamp(1, FETCH_CHUNKS_MAX)
+    }
+
+    pub(super) fn finish(&mut self, state: &RaftState, follower: u64) {
+        if let Some(began) = self.began.remove(&follower) {
+            self.last_took = state.now.elapsed.saturating_sub(began);
+        }
+    }
 }
 
 /// How far a leader has come in bringing a follower up to date.
@@ -113,6 +154,26 @@ pub(super) fn is_snapshot_due(state: &RaftState) -> bool {
         let needs_one = progress.state == ProgressState::Snapshot || first_needed(progress) < first;
         needs_one && state.peers.responds(id) && state.peers.contact(id).snapshot_pause == 0
     })
+}
+
+/// The followers that have got a snapshot from this leader, and have not caught up since.
+fn after_snapshot(state: &RaftState) -> impl Iterator<Item = u64> {
+    followers(state).map(|(id, _)| id).filter(|id| state.peers.contact(*id).follows_snapshot)
+}
+
+pub(super) fn note_caught_up(state: &mut RaftState) {
+    let has_caught_up = |id: &u64| state.has_applied(*id, state.indexes_ago(ELECTION_TICKS).committed);
+    for id in Vec::from_iter(after_snapshot(state).filter(has_caught_up)) {
+        state.peers.note_caught_up(id);
+    }
+}
+
+/// True if a follower still needs the entries after its snapshot. Only this leader has kept them for it, so another one might have
+/// to send a second snapshot.
+pub(super) fn follows_snapshot(state: &RaftState) -> bool {
+    let is_in_log = |id| beyond_log(state).all(|beyond| beyond != id);
+    after_snapshot(state).any(|id| state.peers.responds(id) && is_in_log(id))
+        && Rule::CatchUpEndsBeforeYield.holds()
 }
 
 /// The first entry to keep for followers. A follower that is receiving a large snapshot would otherwise need another afterwards.

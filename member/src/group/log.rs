@@ -25,8 +25,7 @@ pub(crate) struct Log {
     file_bytes: Option<u64>,
     /// The members after the entry from which raft starts.
     initial_members: ConfState,
-    /// Entries from the disk, for each follower that needs them. A chunk is empty while it is being read.
-    fetched: BTreeMap<u64, Vec<StoredEntry>>,
+    fetched: BTreeMap<u64, Fetched>,
     /// True if raft-rs has asked for a snapshot since the node last looked, and there was no file that lists the
     /// receiver as a member.
     is_snapshot_wanted: Cell<bool>,
@@ -34,6 +33,25 @@ pub(crate) struct Log {
     withheld: BTreeSet<u64>,
     /// True while the state is known to differ from that of the other replicas, so that no member may copy it.
     is_different: bool,
+}
+
+/// The old entries that were read for one follower.
+#[derive(Default)]
+struct Fetched {
+    /// This is empty during a read.
+    last: Vec<StoredEntry>,
+    /// The entries of the read before, if they were kept because the follower may still reject them.
+    former: Vec<StoredEntry>,
+}
+
+impl Fetched {
+    const fn is_being_read(&self) -> bool {
+        self.last.is_empty()
+    }
+
+    fn entries_from(&self, index: u64) -> Option<&[StoredEntry]> {
+        from_index(&self.last, index).or_else(|| from_index(&self.former, index))
+    }
 }
 
 impl Log {
@@ -145,21 +163,26 @@ impl Log {
     }
 
     pub(super) fn is_fetching(&self) -> bool {
-        self.fetched.values().any(Vec::is_empty)
+        self.fetched.values().any(Fetched::is_being_read)
     }
 
     pub(super) fn has_fetched(&self, follower: u64, index: u64) -> bool {
-        self.fetched.get(&follower).is_some_and(|chunk| from_index(chunk, index).is_some())
+        self.fetched.get(&follower).is_some_and(|fetched| fetched.entries_from(index).is_some())
     }
 
     /// Keeps the fetched chunks of these followers and the chunks that are being read, and drops all others.
     pub(super) fn keep_fetched(&mut self, followers: &[u64]) {
-        self.fetched.retain(|id, chunk| chunk.is_empty() || followers.contains(id));
+        self.fetched.retain(|id, fetched| fetched.is_being_read() || followers.contains(id));
     }
 
     /// Returns false if entries are being read for this follower already.
     pub(super) fn begin_fetch(&mut self, follower: u64) -> bool {
-        self.fetched.insert(follower, Vec::new()).is_none()
+        if self.fetched.get(&follower).is_some_and(Fetched::is_being_read) {
+            return false;
+        }
+        let fetched = self.fetched.entry(follower).or_default();
+        fetched.former = std::mem::take(&mut fetched.last);
+        true
     }
 
     /// Keeps the committed entries of a chunk: the others may have been replaced since they were read. Returns
@@ -170,11 +193,11 @@ impl Log {
                 && entry.index <= self.hard_state.commit
         };
         entries.truncate(entries.iter().take_while(is_committed).count());
-        self.fetched.remove(&follower);
         if entries.is_empty() {
+            self.fetched.remove(&follower);
             return false;
         }
-        self.fetched.insert(follower, entries);
+        self.fetched.entry(follower).or_default().last = entries;
         true
     }
 }
@@ -227,7 +250,7 @@ impl Storage for Log {
             Ok(take_within(self.entries.tail_from(low).take(count), bytes))
         } else {
             assert!(context.can_async(), "entry {low} is not applied, and not in memory");
-            let chunk = self.fetched.values().find_map(|chunk| from_index(chunk, low));
+            let chunk = self.fetched.values().find_map(|fetched| fetched.entries_from(low));
             let chunk = chunk.ok_or(StorageError::LogTemporarilyUnavailable)?;
             Ok(take_within(chunk.iter().take(count), bytes))
         }

@@ -84,6 +84,7 @@ pub(crate) struct Node<S: StateMachine> {
     // The log.
     snapshots: Snapshots,
     saves: Saves,
+    fetch_size: catch_up::FetchSize,
     /// The commit index on disk at the start. Membership changes up to this index need no fsync when they are applied again.
     committed_at_start: u64,
 
@@ -141,6 +142,7 @@ impl<S: StateMachine> Node<S> {
             timeouts: Timeouts::new(config.timeout),
             must_review_waits: false,
             snapshots: Snapshots::new(config.log_bytes, ports.volume_bytes),
+            fetch_size: catch_up::FetchSize::default(),
             committed_at_start: hard_state.commit,
             admissions: Admissions::new(config),
             app_versions: AppVersions::default(),
@@ -330,6 +332,7 @@ impl<S: StateMachine> Node<S> {
             Done::Probed(outcome) => self.health_tracker.note_probe(&self.state, outcome),
             Done::Truncated(first) => self.state.raft.mut_store().entries.truncate_disk(first),
             Done::Read { follower, entries } => {
+                self.fetch_size.finish(&self.state, follower);
                 let has_entries = self.state.raft.mut_store().finish_fetch(follower, entries);
                 let is_follower =
                     self.state.is_leader() && self.state.raft.raft.prs().get(follower).is_some();
@@ -360,7 +363,9 @@ impl<S: StateMachine> Node<S> {
 
         let hang_ticks = self.snapshots.checkpoints().hang_ticks(&self.state);
         let own = self.health();
-        let followers = Followers { hang_ticks, await_snapshot: self.has_snapshot_to_send() };
+        catch_up::note_caught_up(&mut self.state);
+        let await_snapshot = self.has_snapshot_to_send() || catch_up::follows_snapshot(&self.state);
+        let followers = Followers { hang_ticks, await_snapshot };
         let target = self.placement.target(&self.state);
         let step = self.leadership.tick(&self.state, own, &self.health_tracker, followers, target);
         self.move_leadership(step);
@@ -439,12 +444,12 @@ impl<S: StateMachine> Node<S> {
 
     /// Begins to read the old entries that followers need from the disk.
     fn fetch_entries(&mut self, has_ticked: bool) {
-        let plan = catch_up::plan_fetches(&self.state, self.full_ticks > 0, has_ticked);
-        let log = self.state.raft.mut_store();
-        log.keep_fetched(&plan.in_use);
+        let plan = catch_up::plan_fetches(&self.state, &self.fetch_size, self.full_ticks > 0, has_ticked);
+        self.state.raft.mut_store().keep_fetched(&plan.in_use);
         for catch_up::Fetch { follower, index } in plan.needed {
-            if log.begin_fetch(follower) {
-                self.driver.submit(Job::Read { follower, index });
+            if self.state.raft.mut_store().begin_fetch(follower) {
+                let chunks = self.fetch_size.begin(&self.state, follower);
+                self.driver.submit(Job::Read { follower, index, chunks });
             }
         }
     }

@@ -55,6 +55,8 @@ pub(super) struct Contact {
     pub(super) is_new: bool,
     /// The snapshot transfers that have failed in a row, up to `PAUSE_DOUBLINGS_MAX`.
     snapshot_failures: u32,
+    /// True from a snapshot transfer until the peer has caught up.
+    pub(super) follows_snapshot: bool,
     /// The ticks until the next snapshot transfer may begin.
     pub(super) snapshot_pause: usize,
     /// The index after which an append probes the peer's log, until the peer responds to that probe.
@@ -213,6 +215,7 @@ impl Peers {
     /// Returns true once that pause is at its longest.
     pub(super) fn note_snapshot(&mut self, to: u64, has_failed: bool) -> bool {
         let Some(contact) = self.contacts.get_mut(&to) else { return false };
+        contact.follows_snapshot = !has_failed;
         if has_failed {
             contact.snapshot_failures = PAUSE_DOUBLINGS_MAX.min(contact.snapshot_failures + 1);
             contact.snapshot_pause = 1 << contact.snapshot_failures;
@@ -220,6 +223,12 @@ impl Peers {
             contact.snapshot_failures = 0;
         }
         contact.do_snapshots_keep_failing()
+    }
+
+    pub(super) fn note_caught_up(&mut self, id: u64) {
+        if let Some(contact) = self.contacts.get_mut(&id) {
+            contact.follows_snapshot = false;
+        }
     }
 
     /// While raft-rs probes a log, it repeats the whole append at each heartbeat, which fills a slow link. So a probe has one

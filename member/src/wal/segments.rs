@@ -16,8 +16,8 @@ use crate::error::lock;
 use crate::limits::limits;
 use crate::rules::mutant;
 
-/// The most chunks in one read for a follower. One chunk is not enough: with small segments or single writes it has few entries.
-const READ_CHUNKS_MAX: usize = 8;
+/// The most chunks that are read for the data of one full chunk. With small segments or single writes, a chunk has few entries.
+const READ_CHUNKS_MAX: u64 = 8;
 
 /// The most spare segments that wait to be reused. Together they hold a little more than the log between two checkpoints.
 const SPARES_MAX: u64 = 12;
@@ -165,8 +165,8 @@ pub(crate) struct Keep {
 pub(crate) enum Job<B> {
     /// Replaces the base, and truncates the log before it.
     Truncate(Box<B>, Keep),
-    /// Reads entries from this index on for a follower.
-    Read { follower: u64, index: u64 },
+    /// Reads about this many chunks of entries, from this index on, for a follower.
+    Read { follower: u64, index: u64, chunks: u64 },
     /// Writes and syncs a byte, to learn whether the disk works.
     Probe,
 }
@@ -206,7 +206,9 @@ impl<D: Dir, B: Base> Segments<D, B> {
     pub(crate) fn run(&self, job: Job<B>) -> Result<Done, Failure> {
         match job {
             Job::Truncate(base, keep) => Ok(Done::Truncated(self.truncate(*base, &keep)?)),
-            Job::Read { follower, index } => Ok(Done::Read { follower, entries: self.read_ahead(index)? }),
+            Job::Read { follower, index, chunks } => {
+                Ok(Done::Read { follower, entries: self.read_ahead(index, chunks)? })
+            }
             Job::Probe => Ok(Done::Probed(self.probe())),
         }
     }
@@ -222,14 +224,14 @@ impl<D: Dir, B: Base> Segments<D, B> {
         Usage { written: *written, kept: written - chunks.front().map_or(0, |first| first.position) }
     }
 
-    /// Reads about one chunk of data, from the entry at `index` on. Each job waits for its turn, so with only a few entries per
-    /// job a follower would fall further behind.
-    pub(crate) fn read_ahead(&self, index: u64) -> Result<Vec<StoredEntry>, Failure> {
+    /// Reads about the data of this many full chunks, from the entry at `index` on. Each job waits for its turn, so with only a
+    /// few entries per job a follower would fall further behind.
+    pub(crate) fn read_ahead(&self, index: u64, chunks: u64) -> Result<Vec<StoredEntry>, Failure> {
         let mut entries = Vec::new();
         let mut bytes = 0;
-        for _ in 0..READ_CHUNKS_MAX {
+        for _ in 0..chunks * READ_CHUNKS_MAX {
             let next = index + entries.len() as u64;
-            if bytes >= limits().chunk_bytes || next > lock(&self.index).last_index {
+            if bytes >= chunks * limits().chunk_bytes || next > lock(&self.index).last_index {
                 break;
             }
             let chunk = self.read(next)?;

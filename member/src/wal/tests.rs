@@ -239,7 +239,9 @@ impl Run<'_> {
     /// Reads for a follower, which may also ask for entries that were truncated.
     fn read_old(&mut self) -> Result<(), Failure> {
         let index = self.random.within(self.entries.first().saturating_sub(5).max(1), self.model.last() + 1);
-        let Done::Read { entries, .. } = self.writer.segments.run(Job::Read { follower: 1, index })? else {
+        let Done::Read { entries, .. } =
+            self.writer.segments.run(Job::Read { follower: 1, index, chunks: 1 })?
+        else {
             panic!("the result of another job")
         };
         assert!(

@@ -68,7 +68,7 @@ pub(super) enum Step {
 pub(super) struct Followers {
     /// How long a follower has waited for those without any progress.
     pub(super) hang_ticks: u64,
-    /// True while a follower waits for a snapshot, or receives one.
+    /// True while a follower waits for a snapshot, or receives one or the entries that follow it.
     pub(super) await_snapshot: bool,
 }
 

@@ -311,13 +311,15 @@ impl<D: Dir> OwnLog<D> {
             // A snapshot was installed while the job waited for the journal.
             Job::Truncate(base, _) if base.last_entry().0 < self.checkpoint.index => Ok(Done::Truncated(0)),
             Job::Truncate(base, keep) => self.truncate(base, keep),
-            Job::Read { follower, index } => {
+            Job::Read { follower, index, chunks } => {
+                // All shards may read for this follower at once, so they share the larger reads of a slow disk.
+                let chunks = chunks.div_ceil(shards.into());
                 let chunk_bytes = limits().chunk_bytes;
-                let bytes = chunk_bytes.min(FETCHED_CHUNKS_MAX * chunk_bytes / u64::from(shards));
+                let bytes = (chunks * chunk_bytes).min(FETCHED_CHUNKS_MAX * chunk_bytes / u64::from(shards));
                 let entries = match self.backlog.entries_from(index) {
                     Some(entries) => first_entries(entries, bytes).to_vec(),
                     // The entries are copied, because they are slices of frames that may be much larger.
-                    None => first_entries(&self.writer.segments.read_ahead(index)?, bytes)
+                    None => first_entries(&self.writer.segments.read_ahead(index, chunks)?, bytes)
                         .iter()
                         .map(copy_of)
                         .collect(),

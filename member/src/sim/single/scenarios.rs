@@ -6,10 +6,12 @@ use raftring::raft_rs::Member as _;
 use super::liveness::SLOW_APPLY;
 use super::{FAULTS_END, MACHINES, World};
 use crate::group::ports::Input;
+use crate::limits::Limits;
 use crate::rules::Rule;
 use crate::sim::Broken;
 use crate::sim::counts::Counts;
 use crate::sim::faults::{End, SLOW_SYNC};
+use crate::sim::history::check;
 use crate::sim::operator::begin;
 use crate::sim::process::volume_bytes;
 use crate::sim::sweeps::without;
@@ -192,6 +194,56 @@ fn one_snapshot_is_enough_for_a_member_whose_restore_takes_many_checkpoints() {
             "after {snapshots} snapshots: {:?}",
             world.counts
         );
+    });
+}
+
+/// Runs a scenario with the leader and a follower, once the network delivers nothing twice.
+fn with_short_logs(
+    seed: u64,
+    scenario: impl Fn(&mut World<'_>, usize, usize) -> Result<(), Broken>,
+) -> Result<(), Broken> {
+    let mut counts = Counts::default();
+    let mut world = World::calm(seed, 1 << 10, &mut counts);
+    world.run_until(|world| world.settled_voters() == MACHINES)?;
+    world.run_for(FAULTS_END)?;
+    let leader = world.leader().ok_or("no leader")?;
+    scenario(&mut world, leader, (leader + 1) % MACHINES)
+}
+
+#[test]
+#[ignore = "long"]
+fn a_follower_catches_up_behind_a_slow_disk_whose_member_keeps_leading() {
+    let scenario = |world: &mut World<'_>, leader: usize, follower: usize| {
+        // One chunk is less than the clients write during a read, and eight are more.
+        Limits { chunk_bytes: 2 << 10, ..Limits::SMALLEST }.set();
+        world.machines[leader].slow_syncs = (SLOW_SYNC, FOR_EVER);
+        world.machines[follower].deaf_until = world.now + 3 * SECOND;
+        world.run_for(20 * SECOND)?;
+        let first_call = world.next_number();
+        world.run_for(3 * SECOND)?;
+        check(world.machines[follower].app.served.iter().all(|call| *call > first_call), || {
+            "it does not serve".into()
+        })
+    };
+    assert_needs(Rule::SlowReadsGrow, "does not serve", |seed| {
+        without(Rule::ImpairedLeaderYields, || with_short_logs(seed, scenario))
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn a_late_leader_yields_only_after_the_entries_that_follow_its_snapshot() {
+    assert_needs(Rule::CatchUpEndsBeforeYield, "2 snapshots", |seed| {
+        with_short_logs(seed, |world, leader, follower| {
+            let before = world.counts.snapshots;
+            world.restore_time = 6 * SECOND;
+            world.end(follower, End::LostDisk);
+            world.run_for(SECOND)?;
+            world.machines[leader].slow_syncs = (100 * MS, FOR_EVER);
+            world.run_until(|world| world.settled_voters() == MACHINES && world.leader() != Some(leader))?;
+            let snapshots = world.counts.snapshots - before;
+            check(snapshots == 1, || format!("{snapshots} snapshots"))
+        })
     });
 }
 

@@ -31,7 +31,7 @@ fn checkpoint(log: &mut OwnLog<SimDir>, index: u64, term: u64, keep_from: u64) -
 }
 
 fn read(log: &mut OwnLog<SimDir>, index: u64) -> Vec<u64> {
-    match log.run(Job::Read { follower: 9, index }, SHARDS) {
+    match log.run(Job::Read { follower: 9, index, chunks: 1 }, SHARDS) {
         Ok(Done::Read { follower: 9, entries }) => indexes(&entries),
         _ => panic!("the read has failed"),
     }
