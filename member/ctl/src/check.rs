@@ -84,12 +84,8 @@ pub(crate) fn run(client: &Client, out: &Output, lists: &[String]) -> Result<(),
 
     let mut lines = Vec::from_iter(verdicts.iter().flat_map(Verdict::lines));
     lines.extend(silent.iter().map(|url| format!("{url} does not respond, and was not compared")));
-    let replicas: usize = verdicts.iter().map(|verdict| verdict.digests.len()).sum();
-    if different == 0 && replicas == 1 {
-        lines.push("Only one replica was checked, so nothing was compared.".to_owned());
-    } else if different == 0 && replicas > 1 {
-        let scope = survey.view.shards.as_ref().map(|_| format!(" of {}", counted(verdicts.len())));
-        lines.push(format!("No difference among {replicas} replicas{}.", scope.unwrap_or_default()));
+    if different == 0 {
+        lines.extend(describe_agreement(&verdicts));
     }
     let json =
         json!({"equal": different == 0, "complete": is_complete, "silent": silent, "checks": verdicts});
@@ -115,6 +111,25 @@ pub(crate) fn run(client: &Client, out: &Output, lists: &[String]) -> Result<(),
     } else {
         Ok(())
     }
+}
+
+/// Says what was compared, if no replica differs. A single digest proves nothing.
+fn describe_agreement(verdicts: &[Verdict]) -> Vec<String> {
+    let scope = |some: &[&Verdict]| {
+        let has_shards = some.iter().any(|verdict| verdict.shard.is_some());
+        if has_shards { format!(" of {}", counted(some.len())) } else { String::new() }
+    };
+    let compared = Vec::from_iter(verdicts.iter().filter(|verdict| verdict.digests.len() > 1));
+    let single = Vec::from_iter(verdicts.iter().filter(|verdict| verdict.digests.len() == 1));
+    let mut lines = Vec::new();
+    if !compared.is_empty() {
+        let replicas: usize = compared.iter().map(|verdict| verdict.digests.len()).sum();
+        lines.push(format!("No difference among {replicas} replicas{}.", scope(&compared)));
+    }
+    if !single.is_empty() {
+        lines.push(format!("Only one replica{} was checked, and compared with no other.", scope(&single)));
+    }
+    lines
 }
 
 fn silent_members(survey: &Survey) -> Vec<&String> {
@@ -358,6 +373,24 @@ mod tests {
         let mut verdict = Verdict::default();
         verdict.judge(found.iter().map(found_of).collect());
         verdict
+    }
+
+    #[test]
+    fn a_shard_with_one_digest_does_not_count_as_compared() {
+        let one = || judged(&[("a", 7, "x")]);
+        let two = judged(&[("a", 7, "x"), ("b", 7, "x")]);
+        let of_shard = |shard, verdict| Verdict { shard: Some(shard), ..verdict };
+        assert_eq!(
+            describe_agreement(&[one()]),
+            ["Only one replica was checked, and compared with no other."]
+        );
+        assert_eq!(
+            describe_agreement(&[of_shard(0, one()), of_shard(1, two), of_shard(2, one())]),
+            [
+                "No difference among 2 replicas of 1 shard.",
+                "Only one replica of 2 shards was checked, and compared with no other."
+            ]
+        );
     }
 
     #[test]
