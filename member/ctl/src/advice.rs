@@ -82,7 +82,7 @@ fn own_words(action: &Cure) -> Option<String> {
             urls.join(",")
         ),
         Cure::RecoverShard { shard: Some(shard) } => {
-            &format!("run `recover-shard {shard}` if its majority is lost")
+            &format!("run `recover-shard {shard}` if its majority is lost and one replica still works")
         }
         Cure::RecoverShard { shard: None } => "see `recover-shard` if only shards have lost their majority",
         Cure::RecoverCluster => "see `recover` if most disks are lost",
