@@ -30,6 +30,7 @@ need ip iproute2
 need tc iproute2
 need ss iproute2
 need nft nftables
+need cc gcc
 need go golang-go
 go list math/rand/v2 iter >/dev/null 2>&1 || missing "Go 1.23 or later"
 unshare --net --mount --pid --fork --mount-proc true 2>/dev/null || missing "the permission to create namespaces"
