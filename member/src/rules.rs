@@ -1,4 +1,4 @@
-//! The rules that keep a member safe and serving. The simulator switches each one off, and must notice that.
+//! The rules that keep a member safe and serving. The simulator or a unit test switches each one off, and must notice that.
 //!
 //! Outside the tests `Rule::holds` is the constant `true`, so a reader of the product can skip each such condition.
 
