@@ -16,7 +16,6 @@ const RANGES_MAX: usize = 8;
 type List = fn(&Shards) -> &[u16];
 
 const LEADERLESS: List = |shards| &shards.leaderless;
-const UNDER_REPLICATED: List = |shards| &shards.under_replicated;
 const FAILED: List = |shards| &shards.failed;
 
 pub(crate) struct ShardHealth<'a> {
@@ -41,7 +40,7 @@ impl<'a> ShardHealth<'a> {
     pub(crate) fn json(&self) -> Value {
         let mut json = json!({
             "count": self.count, "leaderless": self.leaderless(),
-            "under_replicated": self.anywhere(UNDER_REPLICATED), "failed": self.anywhere(FAILED),
+            "under_replicated": self.under_replicated(), "failed": self.anywhere(FAILED),
         });
         if let Some(Spread { replicas, moving, moves_left, obstacle, absent, suspended_until, .. }) =
             self.spread
@@ -56,7 +55,8 @@ impl<'a> ShardHealth<'a> {
 
     pub(crate) fn summary(&self) -> String {
         let leaderless = self.leaderless().len();
-        let [under_replicated, failed] = [UNDER_REPLICATED, FAILED].map(|list| self.anywhere(list).len());
+        let under_replicated = self.under_replicated().len();
+        let failed = self.failed().len();
         let states = format!("{leaderless} leaderless, {under_replicated} under-replicated, {failed} failed");
         let shards = counted(self.count);
         match self.spread {
@@ -90,7 +90,7 @@ impl<'a> ShardHealth<'a> {
     }
 
     pub(crate) fn notes(&self) -> Vec<String> {
-        let mut notes = Vec::from_iter(self.under_replicated());
+        let mut notes = Vec::from_iter(self.under_replicated_line());
         let Some(Spread { moving, moves_left, obstacle, absent, suspended_until, .. }) = self.spread else {
             return notes;
         };
@@ -122,15 +122,15 @@ impl<'a> ShardHealth<'a> {
     }
 
     /// The members agree on these shards but for a moment, so the line does not name them.
-    fn under_replicated(&self) -> Option<String> {
-        let shards = self.anywhere(UNDER_REPLICATED);
+    fn under_replicated_line(&self) -> Option<String> {
+        let shards = self.under_replicated();
         (!shards.is_empty())
             .then(|| format!("{} under-replicated: {}", counted(shards.len()), short_list(&shards)))
     }
 
     /// The gravest reason among the shards why no voter can be lost.
     pub(crate) fn obstacle(&self) -> Option<String> {
-        self.lines("failed", FAILED).chain(self.leaderless_lines()).chain(self.under_replicated()).next()
+        self.lines("failed", FAILED).chain(self.leaderless_lines()).chain(self.under_replicated_line()).next()
     }
 
     /// The shards whose replica has failed at any member.
@@ -140,7 +140,16 @@ impl<'a> ShardHealth<'a> {
 
     /// The shards that any member reports as failed, leaderless or under-replicated.
     pub(crate) fn unhealthy(&self) -> BTreeSet<u16> {
-        [FAILED, LEADERLESS, UNDER_REPLICATED].into_iter().flat_map(|list| self.anywhere(list)).collect()
+        [self.failed(), self.anywhere(LEADERLESS), self.under_replicated()].into_iter().flatten().collect()
+    }
+
+    /// An absent member has no say. If its disk hangs, it still reports the shards as they were before their repair.
+    fn under_replicated(&self) -> Vec<u16> {
+        let is_absent =
+            |url: &str| self.spread.is_some_and(|it| it.absent.iter().any(|absent| absent == url));
+        let present = self.reports.iter().filter(|(url, _)| !is_absent(url));
+        let shards = present.flat_map(|(_, shards)| &shards.under_replicated).copied();
+        BTreeSet::from_iter(shards).into_iter().collect()
     }
 
     /// A spread shard counts as leaderless only if no member hears its leader. Otherwise each member speaks for its own replica.
@@ -244,6 +253,20 @@ mod tests {
             ShardHealth { count: 8, spread: Some(&spread), reports: vec![("a", &cut_off), ("b", &other)] };
         assert!(health.summary().contains(": 0 leaderless"), "{}", health.summary());
         assert_eq!(health.problems(), ["2 shards with an unheard leader at a: 1-2"]);
+    }
+
+    #[test]
+    fn a_repaired_shard_is_not_under_replicated_by_the_report_of_an_absent_member() {
+        let hung = Shards { under_replicated: vec![1, 2], ..Shards::default() };
+        let other = Shards { under_replicated: vec![2], ..Shards::default() };
+        let under_replicated = |absent: &[&str]| {
+            let absent = absent.iter().map(ToString::to_string).collect();
+            let spread = Spread { replicas: 3, absent, ..Spread::default() };
+            let reports = vec![("a", &hung), ("b", &other)];
+            ShardHealth { count: 8, spread: Some(&spread), reports }.under_replicated()
+        };
+        assert_eq!(under_replicated(&[]), [1, 2]);
+        assert_eq!(under_replicated(&["a"]), [2]);
     }
 
     #[test]
