@@ -2,13 +2,16 @@
 
 use std::mem;
 
+use super::process::Member;
 use super::run::URLS;
 use super::{Machine, PATIENCE, World};
+use crate::MoveObstacle;
 use crate::disk::Dir as _;
 use crate::shards::storage::files::is_of_shard;
 use crate::sim::Broken;
 use crate::sim::history::check;
 use crate::sim::operator::POLL;
+use crate::sim::process::volume_bytes;
 use crate::wire::ids::MemberId;
 
 impl World<'_> {
@@ -39,8 +42,26 @@ impl World<'_> {
         check(self.cluster.early_answers.is_empty(), || {
             format!("answered writes are lost: {:?}", self.cluster.early_answers)
         })?;
-        self.run_until(|world| world.is_healthy() && world.problems().is_empty())?;
+        let has_recovered = |world: &Self| world.is_healthy() && world.problems().is_empty();
+        self.run_until(|world| has_recovered(world) || world.has_outgrown_volumes())?;
+        if !has_recovered(self) {
+            self.print(format_args!("the operator enlarges the volumes"));
+            self.enlarge_volumes();
+            self.run_until(has_recovered)?;
+        }
         self.poll_until(|world| world.members().all(|(at, _)| world.has_no_garbage(at)))
+    }
+
+    /// True if the health asks for room because a state has grown, and not because a case has crowded a volume. A new replica
+    /// needs several times the size of its state.
+    fn has_outgrown_volumes(&self) -> bool {
+        let lacks_room = |member: &Member| {
+            let is_large = |shard| member.registry.replica(shard).state_bytes() > volume_bytes() / 8;
+            member.cluster_view.health.obstacle == Some(MoveObstacle::NoRoom)
+                && (0..self.cluster.shard_count).any(is_large)
+        };
+        self.members().any(|(_, member)| lacks_room(member))
+            && self.machines.iter().all(|machine| machine.dir.capacity.get().is_none())
     }
 
     /// Like `run_until`, for a condition that is too costly to check after each event.
