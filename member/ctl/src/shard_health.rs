@@ -138,7 +138,7 @@ impl<'a> ShardHealth<'a> {
         self.anywhere(FAILED)
     }
 
-    /// The shards that any member reports as failed, leaderless or under-replicated.
+    /// The shards that are under-replicated, or that any member reports as failed or leaderless.
     pub(crate) fn unhealthy(&self) -> BTreeSet<u16> {
         [self.failed(), self.anywhere(LEADERLESS), self.under_replicated()].into_iter().flatten().collect()
     }
