@@ -185,6 +185,8 @@ fn an_overview_names_each_cause_of_failed_runs_once_and_what_it_skips() {
         "false load --followers 15 --rate 5%, the first of 2 runs: the highest rate of false was not measured",
     ];
     assert_eq!(of_baseline, expected);
+    let of_engine = errors.lines().find(|line| line.starts_with("raftring engine "));
+    assert!(of_engine.is_some_and(|line| line.contains("Too many open files")), "{errors}");
 }
 
 /// Method: a namespace of process ids. `unshare` ignores the signal, and exits as its child does.

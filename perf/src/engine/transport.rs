@@ -4,7 +4,7 @@ use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 use std::sync::mpsc::Sender;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use raftring::raftpb::{Entry, Message, MessageType};
 use raftring::{
     Bytes, Config, Cores, CoresConfig, Driver, Listen, MemberId, Origin, Priority, Raft, SnapshotStatus,
@@ -13,6 +13,7 @@ use raftring::{
 
 use super::member::{ENTRY, Input, LEADER, Network, Peer, decode, encode};
 use super::{EngineArgs, Messages, WAIT_MAX};
+use crate::measure::causes::Causes;
 
 const CLUSTER: u64 = 0x1000;
 
@@ -34,7 +35,9 @@ pub(super) fn connect(
     let mut settings = CoresConfig::unpinned(1);
     settings.driver = args.driver.driver();
     let cores = Cores::start(&settings)?;
+    let causes = Causes::default();
     let mut config = Config::new(own.id, CLUSTER);
+    config.observer = causes.observer();
     config.listen = Listen::Listener(own.at);
     let inbox = inbox.clone();
     let transport = match args.messages {
@@ -47,9 +50,9 @@ pub(super) fn connect(
     };
     for peer in peers {
         transport.add_peer(peer.id, [format!("http://{}", peer.at)])?;
-        for kind in StreamKind::ALL {
-            transport.until_linked(peer.id, kind).wait(WAIT_MAX).context("the members did not connect")?;
-        }
+        causes.wait_until("the members connect", WAIT_MAX, || {
+            StreamKind::ALL.into_iter().all(|kind| transport.has_link(peer.id, kind))
+        })?;
     }
     Ok(Box::new(OnRaftring { transport, messages: args.messages, driver: cores.driver() }))
 }
