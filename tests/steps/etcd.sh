@@ -7,8 +7,11 @@ etcd_releases=(3.7)
 with_etcd=(etcd_member duties)
 [ "$all" = 0 ] || with_etcd=(etcd_member mixed duties joining losses users)
 
+# etcd has `--max-learners` since 3.6.
+without_max_learners=(--skip duties::a_member_of_ours_with_another_limit_of_learners)
+
 # Tests that need a later etcd than Debian 12's, and therefore run only in this file's steps.
-without_new_etcd=(--skip duties::a_member_of_ours_with_another_limit_of_learners --skip upgrades::etcd)
+without_new_etcd=("${without_max_learners[@]}" --skip upgrades::etcd)
 
 # Without a network, the program of an earlier run is used.
 build_etcd() (
@@ -29,7 +32,7 @@ step_build_etcd() {
 }
 
 step_etcd() {
-    local release cluster=(test_all --bin raft_server --test cluster)
+    local release left_out cluster=(test_all --bin raft_server --test cluster)
     for release in "${etcd_releases[@]}"; do
         if [ ! -x "$target/etcd/$release/etcd" ] && ! build_etcd "$release" "$target/etcd/$release"; then
             tail "$target/etcd/$release/build.log"
@@ -37,8 +40,10 @@ step_etcd() {
             return
         fi
         # `restored::` needs an etcd before 3.6, and runs with the installed one.
+        left_out=(--skip restored:: --skip upgrades::etcd)
+        [ "$release" != 3.5 ] || left_out+=("${without_max_learners[@]}")
         step "etcd $release" with PATH="$target/etcd/$release:$PATH" "${cluster[@]}" -- --include-ignored "${with_etcd[@]}" \
-            --skip restored:: --skip upgrades::etcd
+            "${left_out[@]}"
     done
     [ "$all" = 0 ] ||
         step "upgrades of etcd" with RAFTRING_ETCD_RELEASES="$target/etcd" "${cluster[@]}" -- --include-ignored upgrades::etcd
