@@ -1,6 +1,6 @@
 //! A member whose state a check has found to differ.
 
-use super::scenarios::assert_needs;
+use super::scenarios::{assert_needs, with_cluster};
 use super::{MACHINES, World};
 use crate::Problem;
 use crate::group::ports::Input;
@@ -45,4 +45,24 @@ fn a_state_that_differs_is_not_copied_after_a_restart() {
     for rule in [Rule::DifferenceIsDurable, Rule::DifferentReplicaIsNoSource] {
         assert_needs(rule, "is copied", rejoin_among_different_members);
     }
+}
+
+/// Method: the verdict arrives during a transfer, so the member begins to lead before it has heard from the others.
+#[test]
+fn a_new_leader_that_differs_does_not_take_the_others_for_dead() {
+    with_cluster(1 << 20, |world, leader, follower| {
+        let term = world.term();
+        let _transfer = world.transfer(leader, follower);
+        world.run_until(|world| world.term() > term).expect("an election");
+        world.input(follower, Input::SetDifference(Some(1), begin().0));
+        world.run_until(|world| world.leader() == Some(follower)).expect("it wins");
+        let has_yielded = |world: &World<'_>| {
+            for (_, process) in world.processes() {
+                let problems = process.view().problems.clone();
+                assert!(!problems.contains(&Problem::NoReplicaToCopy { shard: None }), "{problems:?}");
+            }
+            world.leader().is_some_and(|leader| leader != follower)
+        };
+        world.run_until(has_yielded).expect("another member leads");
+    });
 }
