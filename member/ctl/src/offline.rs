@@ -197,8 +197,9 @@ fn describe_part(
 
 fn describe_whole(name: &str, directory: &Path, urls: &[String], index: u64) -> (Value, Vec<String>) {
     let mut start = format!("Start the member in {} at {}", directory.display(), urls[0]);
-    if urls.len() > 1 {
-        start += &format!(", and the others with empty directories at {}", urls[1..].join(", "));
+    let others = Vec::from_iter(urls.iter().map(String::as_str).filter(|url| *url != urls[0]));
+    if !others.is_empty() {
+        start += &format!(", and the others with empty directories at {}", others.join(", "));
     }
     let mut json = json!({"name": name, "index": index, "urls": urls});
     // The restore has succeeded, also if the member has started already.

@@ -145,6 +145,8 @@ fn a_restore_without_its_directory_creates_nothing() {
         &site.expect(0, "restore --name shop whole ./9001 9001 9002"),
         "Start the member in ./9001 at http://127.0.0.1:9001",
     );
+    let with_own_url = site.expect(0, "restore --name shop whole ./9002 9002 9001,9002,9003");
+    has(&with_own_url, "empty directories at http://127.0.0.1:9001, http://127.0.0.1:9003.");
 }
 
 #[test]
