@@ -159,6 +159,10 @@ impl ClusterView {
             }
             cluster_view.review_zones(&mut health, context);
         }
+        if is_endangered(context, findings.links) {
+            cluster_view.can_lose_voter = false;
+            health.can_lose_zone = health.can_lose_zone.and(Some(false));
+        }
         Self { health: Arc::new(health), ..cluster_view }
     }
 
@@ -225,6 +229,12 @@ impl ClusterView {
         }
         View { membership: Arc::new(membership), ..view }
     }
+}
+
+/// True if the root group or a shard needs a broken link to lose a voter. Their leaders notice only a link that fails completely.
+fn is_endangered(Context { table, root, reports, .. }: &Context<'_>, links: &BrokenLinks) -> bool {
+    links.endanger(root.membership.voting_members(), reports)
+        || table.shards.iter().any(|row| links.endanger(row.replicas.iter().map(|it| it.home), reports))
 }
 
 fn problems(context: &Context<'_>, findings: &Findings<'_>) -> Problems {

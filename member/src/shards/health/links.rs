@@ -20,7 +20,7 @@ pub(super) type Link = (MemberId, MemberId);
 pub(crate) struct BrokenLinks {
     /// Since when each link has seemed broken.
     suspects: BTreeMap<Link, Duration>,
-    /// The links that have seemed broken for long enough.
+    /// The links that have seemed broken for long enough, in ascending order.
     confirmed: Vec<Link>,
 }
 
@@ -57,6 +57,25 @@ impl BrokenLinks {
 
     pub(super) fn count_at(&self, member: MemberId) -> usize {
         self.confirmed.iter().filter(|(one, other)| *one == member || *other == member).count()
+    }
+
+    /// True if the broken links leave a group with voters at these members unable to lose one. A voter is of use after that loss if
+    /// it reaches more than a majority now, and more than a majority must be of use.
+    pub(super) fn endanger(
+        &self,
+        voters: impl Iterator<Item = MemberId> + Clone,
+        reports: &MemberReports,
+    ) -> bool {
+        if self.confirmed.is_empty() {
+            return false;
+        }
+        let majority = voters.clone().count() / 2 + 1;
+        let running = Vec::from_iter(voters.filter(|member| reports.hears(*member)));
+        let works = |one: MemberId, other: MemberId| {
+            self.confirmed.binary_search(&(one.min(other), one.max(other))).is_err()
+        };
+        let reached_by = |one| running.iter().filter(|other| works(one, **other)).count();
+        running.iter().filter(|voter| reached_by(**voter) > majority).count() <= majority
     }
 
     /// If the member `own` is at a broken link, returns the health from a member that hears more, preferably the root group's leader.
@@ -111,6 +130,18 @@ mod tests {
         assert_eq!(broken(&at_first, PATIENCE / 2), []);
         assert_eq!(broken(&at_first, PATIENCE), [(MemberId(1), MemberId(3))]);
         assert_eq!(count_unreachable(MemberId(1), &at_first, &members(4)), 2);
+    }
+
+    #[test]
+    fn a_broken_link_endangers_only_a_group_that_needs_it() {
+        let links = BrokenLinks { confirmed: vec![(MemberId(1), MemberId(2))], ..BrokenLinks::default() };
+        // Member 6 is down.
+        let heard = reports(vec![MemberReport::default(); 5]);
+        let endanger = |voters: &[u64]| links.endanger(voters.iter().copied().map(MemberId), &heard);
+        assert!(endanger(&[2, 1, 3]));
+        assert!(!endanger(&[1, 3, 4]));
+        assert!(!endanger(&[1, 2, 3, 4, 5]));
+        assert!(endanger(&[1, 2, 3, 4, 6]));
     }
 
     #[test]

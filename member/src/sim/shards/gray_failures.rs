@@ -78,6 +78,19 @@ fn a_dead_member_is_replaced_beside_a_broken_link() {
     });
 }
 
+/// Heartbeats still pass, so each shard's leader counts all its voters as healthy.
+#[test]
+#[ignore = "long"]
+fn no_voter_can_be_lost_beside_a_link_that_fails_only_in_part() {
+    assert_passes(THREE, |world| {
+        world.endure(Impairment::Undialable(1))?;
+        world.run_for(10 * SECOND)?;
+        check(world.members().all(|(_, it)| !it.cluster_view.can_lose_voter), || world.describe())?;
+        world.cure(&Problem::BrokenLink(world.url(0), world.url(1)))?;
+        world.poll_until(|world| world.members().all(|(_, it)| it.cluster_view.can_lose_voter))
+    });
+}
+
 /// No replica of the shard reaches the far member, so its leader has no better successor.
 #[test]
 #[ignore = "long"]
