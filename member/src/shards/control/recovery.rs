@@ -9,6 +9,8 @@
 //!   entries that the survivor lacked.
 //! - The planner drops the retired replicas, and repairs the shard.
 
+use std::time::Duration;
+
 use super::context::{Context, Step};
 use super::evidence::{Evidence, Liveness, OperatorProbe};
 use super::sources::Sources;
@@ -44,6 +46,31 @@ pub(crate) struct Recovery {
     first_version: Option<u64>,
     /// The recovery that answers this call, once the table has it.
     outcome: Option<RecoveredShard>,
+    stalemate: Stalemate,
+}
+
+/// The logs of replicas that are enough for a majority, but seem unable to elect a leader.
+///
+/// Reports have different ages. A replica may only seem to be ahead of the others, because it has reported after an election and
+/// they have reported before it. So a stalemate counts only once all of them have reported the same logs again.
+#[derive(Default)]
+struct Stalemate {
+    logs: Vec<Orphan>,
+    since: Duration,
+}
+
+impl Stalemate {
+    /// A report counts for `lifetime` after its arrival, so all reports are new after that time.
+    fn is_unconfirmed(&mut self, reachable: &[Reachable<'_>], lifetime: Duration, now: Duration) -> bool {
+        let active = || reachable.iter().filter(|it| it.takes_messages);
+        let logs = Vec::from_iter(active().filter_map(|it| it.log.cloned()));
+        if logs != self.logs {
+            *self = Self { logs, since: now };
+        }
+        let has_majority =
+            |log: &Orphan| 2 * active().filter(|it| log.has_voter(it.placed.id)).count() > log.voters.len();
+        self.logs.iter().any(has_majority) && now <= self.since + lifetime
+    }
 }
 
 /// A replica at a member that this one hears. A damaged replica counts as lost. One that has failed at a write or a snapshot
@@ -59,13 +86,21 @@ struct Reachable<'a> {
 }
 
 impl Recovery {
-    pub(crate) const fn new(
+    pub(crate) fn new(
         shard: u16,
         declared: Vec<MemberId>,
         probe: Option<OperatorProbe>,
         reply: Reply<RecoveredShard>,
     ) -> Self {
-        Self { shard, declared, probe, reply, first_version: None, outcome: None }
+        Self {
+            shard,
+            declared,
+            probe,
+            reply,
+            first_version: None,
+            outcome: None,
+            stalemate: Stalemate::default(),
+        }
     }
 
     pub(super) fn answer(self, result: Result<(), Error>) {
@@ -97,7 +132,7 @@ impl Recovery {
     }
 
     /// Proposes a recovery if the shard has evidently lost its majority.
-    fn decide(&self, row: &Row, context: &Context<'_>, is_settled: bool) -> Step {
+    fn decide(&mut self, row: &Row, context: &Context<'_>, is_settled: bool) -> Step {
         if let Some(leader) = context.reports.leader_report(self.shard) {
             // A leader without a majority steps down soon.
             return if leader.has_majority() {
@@ -117,6 +152,9 @@ impl Recovery {
             let refusal = blame_failed_replicas(sources, context).unwrap_or(Refusal::NotLost);
             return Step::refuse_if(is_settled, refusal);
         }
+        // The time of a stalemate runs while the witnesses decide.
+        let is_unconfirmed =
+            self.stalemate.is_unconfirmed(&reachable, context.config.election_timeout, context.now.elapsed);
         if let Some(objection) = object_to_loss(row, &evidence, context, is_settled) {
             return objection;
         }
@@ -131,6 +169,9 @@ impl Recovery {
         if is_impaired(survivor.home, context) && Rule::SurvivorCanFinish.holds() {
             let url = context.root.membership.member_url(survivor.home).to_owned();
             return Step::refuse_if(is_settled, Refusal::SurvivorIsImpaired(url));
+        }
+        if is_unconfirmed && Rule::RunningMajorityIsKept.holds() {
+            return Step::RetryLater(Refusal::Changing);
         }
         Step::propose(context.table, |table| {
             table.shards[usize::from(self.shard)].begin_recovery(RecoveryRecord {
@@ -243,4 +284,45 @@ fn best_log<'a>(row: &Row, reachable: &[Reachable<'a>]) -> Option<(Placed, &'a O
         reachable.iter().filter_map(|it| Some((it.placed, it.log.filter(|log| log.last_index > 0)?)));
     let is_trusted = |id| !row.differs(id) || !Rule::SurvivorIsTrusted.holds();
     with_log.max_by_key(|(placed, log)| (is_trusted(placed.id), log.last_entry(), row.has(placed.id)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wire::ids::ReplicaId;
+
+    const LIFETIME: Duration = Duration::from_secs(1);
+
+    fn log(replica: u64, (last_term, last_index): (u64, u64), voters: &[u64]) -> Orphan {
+        Orphan { replica, last_term, last_index, voters: voters.to_vec(), ..Orphan::default() }
+    }
+
+    fn running(log: &Orphan) -> Reachable<'_> {
+        let placed = Placed { id: ReplicaId(log.replica), home: MemberId(log.replica) };
+        Reachable { placed, is_troubled: false, log: Some(log), takes_messages: true }
+    }
+
+    /// Replica 3 is lost. Replica 1 has won an election and removed replica 2, and only that one has reported since.
+    #[test]
+    fn a_stalemate_counts_only_after_all_have_reported_the_same_logs_again() {
+        let mut logs =
+            [log(1, (2, 51), &[1, 2, 3, 4]), log(2, (4, 53), &[1, 3, 4]), log(4, (2, 51), &[1, 2, 3, 4])];
+        assert!(!could_elect_leader(&Row::default(), &logs.each_ref().map(running)));
+
+        let mut stalemate = Stalemate::default();
+        let mut waits = |logs: &[Orphan; 3], seconds| {
+            stalemate.is_unconfirmed(&logs.each_ref().map(running), LIFETIME, Duration::from_secs(seconds))
+        };
+        assert!(waits(&logs, 10));
+        assert!(waits(&logs, 11));
+        logs[2].last_index += 1;
+        assert!(waits(&logs, 12));
+        assert!(!waits(&logs, 14));
+    }
+
+    #[test]
+    fn a_minority_needs_no_confirmation() {
+        let survivor = log(1, (2, 51), &[1, 2, 3]);
+        assert!(!Stalemate::default().is_unconfirmed(&[running(&survivor)], LIFETIME, Duration::ZERO));
+    }
 }
