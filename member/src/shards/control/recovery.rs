@@ -60,7 +60,8 @@ struct Stalemate {
 }
 
 impl Stalemate {
-    /// A report counts for `lifetime` after its arrival, so all reports are new after that time.
+    /// Records the logs, and returns true if they are those of a majority and have changed within `lifetime`. A report counts for
+    /// that long after its arrival.
     fn is_unconfirmed(&mut self, reachable: &[Reachable<'_>], lifetime: Duration, now: Duration) -> bool {
         let active = || reachable.iter().filter(|it| it.takes_messages);
         let logs = Vec::from_iter(active().filter_map(|it| it.log.cloned()));
@@ -302,7 +303,7 @@ mod tests {
         Reachable { placed, is_troubled: false, log: Some(log), takes_messages: true }
     }
 
-    /// Replica 3 is lost. Replica 1 has won an election and removed replica 2, and only that one has reported since.
+    /// Replica 3 is lost. Replica 1 has won an election and removed replica 2, and only replica 2 has reported since.
     #[test]
     fn a_stalemate_counts_only_after_all_have_reported_the_same_logs_again() {
         let mut logs =

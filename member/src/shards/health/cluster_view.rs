@@ -231,7 +231,8 @@ impl ClusterView {
     }
 }
 
-/// True if the root group or a shard needs a broken link to lose a voter. Their leaders notice only a link that fails completely.
+/// True if broken links leave the root group or a shard unable to lose a voter. The group itself notices only a link that fails
+/// completely.
 fn is_endangered(Context { table, root, reports, .. }: &Context<'_>, links: &BrokenLinks) -> bool {
     links.endanger(root.membership.voting_members(), reports)
         || table.shards.iter().any(|row| links.endanger(row.replicas.iter().map(|it| it.home), reports))
