@@ -1,11 +1,13 @@
 //! Members that join, fall behind, lose their disks, move and leave.
 
+use std::thread;
+
 use raftring_member::{Config, Error, Failure, Refusal};
 use raftring_testkit::{PATIENCE, eventually};
 
 use super::{
-    Cluster, LAYOUT, List, SHARDS, assert_all_have, config, configure, health, is_healthy, layouts, open,
-    retry, start, try_open, wait_for_health, write_to_all,
+    Cluster, ELECTION_TIMEOUT, LAYOUT, List, SHARDS, assert_all_have, config, configure, health, is_healthy,
+    layouts, open, retry, start, try_open, wait_for_health, write_to_all,
 };
 use crate::cluster::{Site, together};
 
@@ -71,10 +73,12 @@ fn a_follower_that_was_down_gets_a_snapshot_of_each_shard() {
         let (mut cluster, mut words) = (cluster.expect("a cluster"), Vec::new());
         wait_for_health(&cluster, &[0, 1, 2]);
         let mut without_snapshot = Vec::from_iter(0..SHARDS);
-        // A leader keeps its log for a follower that has been silent only briefly.
+        // A leader keeps its log for a follower until that has been silent for an election timeout. It counts the time in ticks, which
+        // may be late, so the test repeats the outage.
         eventually(|| {
             let known = words.len();
             cluster.stop(2).expect("a stop");
+            thread::sleep(2 * ELECTION_TIMEOUT);
             eventually(|| health(cluster.member(0)).under_replicated.len() == usize::from(SHARDS));
             for _ in 0..40 {
                 words.push(words.len().to_string());

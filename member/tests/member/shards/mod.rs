@@ -27,6 +27,7 @@ use crate::cluster::Site;
 /// No multiple of the members or of the raft threads.
 const SHARDS: u16 = 7;
 const LAYOUT: Layout = Layout::everywhere(SHARDS);
+const ELECTION_TIMEOUT: Duration = Duration::from_millis(500);
 
 type Cluster = LocalCluster<List, Shards<List>>;
 
@@ -83,8 +84,7 @@ fn layouts() -> impl Iterator<Item = Layout> {
 }
 
 fn configure(config: &mut Config) {
-    (config.timeout, config.election_timeout, config.log_bytes) =
-        (PATIENCE, Duration::from_millis(500), 1 << 20);
+    (config.timeout, config.election_timeout, config.log_bytes) = (PATIENCE, ELECTION_TIMEOUT, 1 << 20);
 }
 
 /// Returns when all shards are healthy.
