@@ -214,6 +214,10 @@ pub(crate) enum Rule {
     SilenceIsNoLoss,
     /// A shard whose running replicas could elect a leader is not recovered.
     RunningMajorityIsKept,
+    /// A recovery takes the voters also from a replica that is removed, whose report may be the only one since that removal.
+    RemovedReplicaKnowsVoters,
+    /// A recovery counts the table's replicas if the reports still have a voter that the table has dropped.
+    TableOutdatesVoters,
     /// A recovery counts a replica that is still starting, and does not take it for lost.
     StartingReplicaCounts,
     /// A recovery does not begin while its survivor has a full disk, or is cut off from the root group's leader.

@@ -63,6 +63,8 @@ pub(super) struct Network {
     stalls: BTreeMap<(usize, usize), Vec<u64>>,
     /// No packet of this shard reaches or leaves this machine until a time.
     pub(super) shard_cuts: BTreeMap<(usize, u16), u64>,
+    /// The time that a report takes on each of these links, on top of its link's time.
+    pub(super) report_delays: BTreeMap<(usize, usize), u64>,
     /// The time that the snapshot of a shard takes, on top of its link's time.
     pub(super) shard_snapshot_time: u64,
     /// The last arrival on each link, for the packets of shards and for reports. A later request does not overtake it.
@@ -84,6 +86,7 @@ impl Default for Network {
             black_hole: None,
             stalls: BTreeMap::new(),
             shard_cuts: BTreeMap::new(),
+            report_delays: BTreeMap::new(),
             shard_snapshot_time: MS,
             last_arrivals: Default::default(),
             responses: channel(),
@@ -444,6 +447,8 @@ impl<C: Cluster> World<'_, C> {
             None => self.now + 1 + self.random(self.network.latency),
         };
         let traffic = packet.traffic();
+        let delay = self.network.report_delays.get(&(from, to)).filter(|_| traffic == Traffic::Report);
+        let time = time + delay.unwrap_or(&0);
         let last = &mut self.network.last_arrivals[from][to][usize::from(traffic == Traffic::Report)];
         match packet {
             _ if traffic == Traffic::Group => time,

@@ -9,16 +9,14 @@
 //!   entries that the survivor lacked.
 //! - The planner drops the retired replicas, and repairs the shard.
 
-use std::time::Duration;
-
 use super::context::{Context, Step};
 use super::evidence::{Evidence, Liveness, OperatorProbe};
 use super::sources::Sources;
 use crate::pending::Reply;
-use crate::rules::Rule;
+use crate::rules::{Rule, mutant};
 use crate::shards::health::member_reports::common_cause;
 use crate::shards::table::{Placed, RecoveryRecord, Row};
-use crate::wire::ids::MemberId;
+use crate::wire::ids::{MemberId, ReplicaId};
 use crate::wire::report::Orphan;
 use crate::{Error, Refusal};
 
@@ -46,32 +44,6 @@ pub(crate) struct Recovery {
     first_version: Option<u64>,
     /// The recovery that answers this call, once the table has it.
     outcome: Option<RecoveredShard>,
-    stalemate: Stalemate,
-}
-
-/// The logs of replicas that are enough for a majority, but seem unable to elect a leader.
-///
-/// Reports have different ages. A replica may only seem to be ahead of the others, because it has reported after an election and
-/// they have reported before it. So a stalemate counts only once all of them have reported the same logs again.
-#[derive(Default)]
-struct Stalemate {
-    logs: Vec<Orphan>,
-    since: Duration,
-}
-
-impl Stalemate {
-    /// Records the logs, and returns true if they are those of a majority and have changed within `lifetime`. A report counts for
-    /// that long after its arrival.
-    fn is_unconfirmed(&mut self, reachable: &[Reachable<'_>], lifetime: Duration, now: Duration) -> bool {
-        let active = || reachable.iter().filter(|it| it.takes_messages);
-        let logs = Vec::from_iter(active().filter_map(|it| it.log.cloned()));
-        if logs != self.logs {
-            *self = Self { logs, since: now };
-        }
-        let has_majority =
-            |log: &Orphan| 2 * active().filter(|it| log.has_voter(it.placed.id)).count() > log.voters.len();
-        self.logs.iter().any(has_majority) && now <= self.since + lifetime
-    }
 }
 
 /// A replica at a member that this one hears. A damaged replica counts as lost. One that has failed at a write or a snapshot
@@ -87,21 +59,13 @@ struct Reachable<'a> {
 }
 
 impl Recovery {
-    pub(crate) fn new(
+    pub(crate) const fn new(
         shard: u16,
         declared: Vec<MemberId>,
         probe: Option<OperatorProbe>,
         reply: Reply<RecoveredShard>,
     ) -> Self {
-        Self {
-            shard,
-            declared,
-            probe,
-            reply,
-            first_version: None,
-            outcome: None,
-            stalemate: Stalemate::default(),
-        }
+        Self { shard, declared, probe, reply, first_version: None, outcome: None }
     }
 
     pub(super) fn answer(self, result: Result<(), Error>) {
@@ -133,7 +97,7 @@ impl Recovery {
     }
 
     /// Proposes a recovery if the shard has evidently lost its majority.
-    fn decide(&mut self, row: &Row, context: &Context<'_>, is_settled: bool) -> Step {
+    fn decide(&self, row: &Row, context: &Context<'_>, is_settled: bool) -> Step {
         if let Some(leader) = context.reports.leader_report(self.shard) {
             // A leader without a majority steps down soon.
             return if leader.has_majority() {
@@ -153,9 +117,6 @@ impl Recovery {
             let refusal = blame_failed_replicas(sources, context).unwrap_or(Refusal::NotLost);
             return Step::refuse_if(is_settled, refusal);
         }
-        // The time of a stalemate runs while the witnesses decide.
-        let is_unconfirmed =
-            self.stalemate.is_unconfirmed(&reachable, context.config.election_timeout, context.now.elapsed);
         if let Some(objection) = object_to_loss(row, &evidence, context, is_settled) {
             return objection;
         }
@@ -170,9 +131,6 @@ impl Recovery {
         if is_impaired(survivor.home, context) && Rule::SurvivorCanFinish.holds() {
             let url = context.root.membership.member_url(survivor.home).to_owned();
             return Step::refuse_if(is_settled, Refusal::SurvivorIsImpaired(url));
-        }
-        if is_unconfirmed && Rule::RunningMajorityIsKept.holds() {
-            return Step::RetryLater(Refusal::Changing);
         }
         Step::propose(context.table, |table| {
             table.shards[usize::from(self.shard)].begin_recovery(RecoveryRecord {
@@ -248,27 +206,44 @@ fn reachable_replicas<'a>(shard: u16, row: &Row, context: &Context<'a>) -> Vec<R
     reachable
 }
 
-/// True if these replicas may be a majority, and so need no recovery.
+/// True if these replicas may be a majority of the shard's latest voters, and so need no recovery.
+///
+/// Votes carry the commit index, so all candidates learn of those voters, and the voter with the best log can then win. The logs are
+/// not compared here, because reports have different ages: a replica that has reported after an election would seem to block those
+/// that have reported before it.
 fn could_elect_leader(row: &Row, reachable: &[Reachable<'_>]) -> bool {
     let active = Vec::from_iter(reachable.iter().filter(|it| it.takes_messages));
-    let could_win = |candidate: &Orphan| {
-        let would_vote = |voter: &&&Reachable<'_>| {
-            let is_not_ahead = voter.log.is_none_or(|log| log.last_entry() <= candidate.last_entry());
-            candidate.has_voter(voter.placed.id) && is_not_ahead
-        };
-        let votes = active.iter().filter(would_vote).count();
-        candidate.voters.contains(&candidate.replica) && 2 * votes > candidate.voters.len()
-    };
-    if active.iter().filter_map(|it| it.log).any(could_win) && Rule::RunningMajorityIsKept.holds() {
+    let latest = logs_with_latest_voters(&active);
+    let has_majority =
+        |log: &&Orphan| 2 * active.iter().filter(|it| log.has_voter(it.placed.id)).count() > log.voters.len();
+    if latest.iter().any(has_majority) && Rule::RunningMajorityIsKept.holds() {
         return true;
     }
-    // A replica that has not reported may know later voters than the others. Then only the table can tell: any replica that runs
-    // may vote, and of those that are gone, all but the joining and the retired ones do.
+    // There may be later voters if a replica has not reported, and there are if the table has dropped one of the reported voters.
+    let has_unknown_log = active.iter().any(|it| it.log.is_none()) && Rule::StartingReplicaCounts.holds();
+    let mut reported_voters = latest.iter().flat_map(|log| &log.voters);
+    let is_outdated =
+        reported_voters.any(|id| row.has_dropped(ReplicaId(*id))) && Rule::TableOutdatesVoters.holds();
+    // Then only the table can tell: any replica that runs may vote, and of those that are gone, all but the joining and the retired
+    // ones do.
     let is_gone_voter = |replica: &&Placed| {
         active.iter().all(|it| it.placed != **replica) && row.joining.is_none_or(|it| it.id != replica.id)
     };
-    let has_unknown_log = active.iter().any(|it| it.log.is_none()) && Rule::StartingReplicaCounts.holds();
-    has_unknown_log && active.len() > row.replicas.iter().filter(is_gone_voter).count()
+    (has_unknown_log || is_outdated) && active.len() > row.replicas.iter().filter(is_gone_voter).count()
+}
+
+/// The reported logs with the highest commit index that votes can carry to the other replicas.
+fn logs_with_latest_voters<'a>(active: &[&Reachable<'a>]) -> Vec<&'a Orphan> {
+    let logs = || active.iter().filter_map(|it| it.log);
+    // A learner exchanges no votes. A removed replica does while another replica takes it for a voter.
+    let exchanges_votes = |log: &&Orphan| logs().any(|other| other.voters.contains(&log.replica));
+    let mut latest = Vec::from_iter(logs().filter(exchanges_votes));
+    let highest_commit = latest.iter().map(|log| log.committed).max();
+    latest.retain(|log| Some(log.committed) == highest_commit);
+    mutant!(RemovedReplicaKnowsVoters, {
+        latest.retain(|log| log.voters.contains(&log.replica));
+    });
+    latest
 }
 
 /// True if the member would not get the table, or could not take the forced append. A recovery cannot be taken back, so the shard
@@ -290,40 +265,56 @@ fn best_log<'a>(row: &Row, reachable: &[Reachable<'a>]) -> Option<(Placed, &'a O
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::ids::ReplicaId;
 
-    const LIFETIME: Duration = Duration::from_secs(1);
+    fn log(replica: u64, committed: u64, voters: &[u64]) -> Orphan {
+        Orphan { replica, last_index: committed, committed, voters: voters.to_vec(), ..Orphan::default() }
+    }
 
-    fn log(replica: u64, (last_term, last_index): (u64, u64), voters: &[u64]) -> Orphan {
-        Orphan { replica, last_term, last_index, voters: voters.to_vec(), ..Orphan::default() }
+    fn placed(replica: u64) -> Placed {
+        Placed { id: ReplicaId(replica), home: MemberId(replica) }
     }
 
     fn running(log: &Orphan) -> Reachable<'_> {
-        let placed = Placed { id: ReplicaId(log.replica), home: MemberId(log.replica) };
-        Reachable { placed, is_troubled: false, log: Some(log), takes_messages: true }
+        Reachable { placed: placed(log.replica), is_troubled: false, log: Some(log), takes_messages: true }
     }
 
-    /// Replica 3 is lost. Replica 1 has won an election and removed replica 2, and only replica 2 has reported since.
-    #[test]
-    fn a_stalemate_counts_only_after_all_have_reported_the_same_logs_again() {
-        let mut logs =
-            [log(1, (2, 51), &[1, 2, 3, 4]), log(2, (4, 53), &[1, 3, 4]), log(4, (2, 51), &[1, 2, 3, 4])];
-        assert!(!could_elect_leader(&Row::default(), &logs.each_ref().map(running)));
+    fn could_elect(logs: &[Orphan]) -> bool {
+        could_elect_leader(&Row::default(), &Vec::from_iter(logs.iter().map(running)))
+    }
 
-        let mut stalemate = Stalemate::default();
-        let mut waits = |logs: &[Orphan; 3], seconds| {
-            stalemate.is_unconfirmed(&logs.each_ref().map(running), LIFETIME, Duration::from_secs(seconds))
-        };
-        assert!(waits(&logs, 10));
-        assert!(waits(&logs, 11));
-        logs[2].last_index += 1;
-        assert!(waits(&logs, 12));
-        assert!(!waits(&logs, 14));
+    /// Replica 1 has won an election and removed replica 2, and only replica 2 has reported since.
+    #[test]
+    fn a_removed_replica_does_not_block_the_voters_whose_reports_are_older() {
+        assert!(could_elect(&[log(1, 51, &[1, 2, 3, 4]), log(2, 53, &[1, 3, 4]), log(4, 51, &[1, 2, 3, 4])]));
     }
 
     #[test]
-    fn a_minority_needs_no_confirmation() {
-        let survivor = log(1, (2, 51), &[1, 2, 3]);
-        assert!(!Stalemate::default().is_unconfirmed(&[running(&survivor)], LIFETIME, Duration::ZERO));
+    fn the_table_decides_once_it_has_dropped_a_reported_voter() {
+        let row = Row { replicas: [1, 3, 4].map(placed).into(), next_id: ReplicaId(5), ..Row::default() };
+        let logs = [1, 4].map(|replica| log(replica, 51, &[1, 2, 3, 4]));
+        let reachable = logs.each_ref().map(running);
+        assert!(could_elect_leader(&row, &reachable));
+        assert!(!could_elect_leader(&row, &reachable[..1]));
+        assert!(!could_elect_leader(&Row { retired: vec![placed(2)], ..row }, &reachable));
+    }
+
+    #[test]
+    fn a_longer_log_learns_of_a_removal_from_a_shorter_one() {
+        let longer = Orphan { last_index: 60, ..log(1, 51, &[1, 2, 3, 4]) };
+        assert!(could_elect(&[longer, log(2, 52, &[1, 2, 3])]));
+    }
+
+    #[test]
+    fn a_majority_of_former_voters_does_not_count() {
+        assert!(!could_elect(&[log(1, 52, &[1, 2, 3, 4]), log(2, 51, &[1, 2, 3])]));
+    }
+
+    #[test]
+    fn a_removal_that_only_a_learner_knows_does_not_count() {
+        assert!(!could_elect(&[
+            log(1, 51, &[1, 2, 3, 4]),
+            log(2, 51, &[1, 2, 3, 4]),
+            log(5, 52, &[1, 2, 3])
+        ]));
     }
 }

@@ -89,7 +89,7 @@ pub(crate) fn report(
             let can_lose_voter = leader.can_lose_voter && !view.is_late(now.elapsed);
             let next_stamp = view.next_stamp.map(|clock| clock.at(now));
             report.led.push(LeaderReport { can_lose_voter, bytes: info.state_bytes(), next_stamp, ..leader });
-        } else if view.ready_voters == 0 && !view.membership.members.is_empty() {
+        } else if view.has_started && view.ready_voters == 0 && !view.membership.members.is_empty() {
             let (last_term, last_index) = view.last_durable_entry;
             report.orphans.push(Orphan {
                 shard: shard.into(),
@@ -182,4 +182,24 @@ pub(super) fn ready_voters(view: &View, now: Duration) -> impl Iterator<Item = u
     // The view has one bit for each voter, in the order of their ids.
     let ready = if view.is_late(now) { 0 } else { view.ready_voters };
     view.membership.voters().zip(0..u64::BITS).filter(move |(_, at)| ready >> at & 1 == 1).map(|(id, _)| id)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::shards::test_support::{config, members};
+    use crate::wire::ids::ReplicaId;
+
+    /// A recovery would decide by the voters of the replica's snapshot.
+    #[test]
+    fn a_replica_reports_its_log_only_after_it_has_replayed_it() {
+        let config = config();
+        let registry = ReplicaRegistry::new(&config, 1 << 30);
+        registry.assign(0, ReplicaId(1));
+        for has_started in [false, true] {
+            registry.publish(0, View { membership: members(3).into(), has_started, ..View::default() });
+            let report = report(&config, &registry, &Table::default(), None, Now::default());
+            assert_eq!(report.orphans.len(), usize::from(has_started));
+        }
+    }
 }

@@ -169,6 +169,12 @@ impl Row {
         self.has(id) && self.joining.is_none_or(|joining| joining.id != id)
     }
 
+    /// True if the row no longer lists this replica. A row from before the replica's creation says nothing about it.
+    pub(super) fn has_dropped(&self, id: ReplicaId) -> bool {
+        let knows_replica = id < self.next_id || !Rule::OnlyDroppedReplicaIsDeleted.holds();
+        knows_replica && self.listed().all(|it| it.id != id)
+    }
+
     /// The replicas that may be in the shard's membership: the wanted ones and the retired ones.
     pub(crate) fn listed(&self) -> impl Iterator<Item = &Placed> + Clone {
         self.replicas.iter().chain(&self.retired)
@@ -368,10 +374,8 @@ impl Table {
         Some(next)
     }
 
-    /// True if the table no longer lists this replica. A table from before the replica's creation says nothing about it.
     pub(super) fn has_dropped(&self, shard: u16, replica: ReplicaId) -> bool {
-        let knows_replica = |row: &Row| replica < row.next_id || !Rule::OnlyDroppedReplicaIsDeleted.holds();
-        self.row(shard).is_some_and(|row| knows_replica(row) && row.listed().all(|it| it.id != replica))
+        self.row(shard).is_some_and(|row| row.has_dropped(replica))
     }
 
     pub(super) fn is_rebuilt(&self, shard: u16, replica: ReplicaId) -> bool {

@@ -210,6 +210,7 @@ impl World<'_> {
         self.network.cuts.clear();
         self.network.degraded.clear();
         self.network.shard_cuts.clear();
+        self.network.report_delays.clear();
         for at in 0..self.machines.len() {
             let machine = &mut self.machines[at];
             machine.disarm();

@@ -94,6 +94,11 @@ impl World<'_> {
     /// Asks this member to recover a random shard, whatever the state of the cluster is.
     pub(super) fn recover_without_reason(&mut self, at: usize) {
         let shard = self.random(self.cluster.shard_count.into()) as u16;
+        self.begin_needless_recovery(at, shard);
+    }
+
+    /// The call must fail, which [`Self::await_idle_recoveries`] checks.
+    pub(super) fn begin_needless_recovery(&mut self, at: usize, shard: u16) {
         if let Some(call) = self.begin_recovery(at, shard, None) {
             self.cluster.losses.idle_calls.push(call);
         }

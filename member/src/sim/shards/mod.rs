@@ -3,8 +3,8 @@
 //! In half of the seeds every shard is on every one of three or four members. In the others the shards are spread over five to seven.
 //! Each shard has the `History` of a whole cluster. `run` has the course of a random run, which often ends with one of the lasting
 //! `impairments`. `cases`, `moves`, `recoveries`, `gray_failures`, `full_disks`, `overload`, `failed_replicas`, `app_versions`,
-//! `priorities`, `rejoins`, `submits`, `differences` and `clocks` have what a seed seldom brings. `repairs` is a second kind of
-//! random run, in which a bad replica meets another fault.
+//! `priorities`, `rejoins`, `submits`, `differences`, `clocks` and `stale_reports` have what a seed seldom brings. `repairs` is a
+//! second kind of random run, in which a bad replica meets another fault.
 //!
 //! The power is cut at any step of a flush, a recycling of the journal, a replay and a restore. With spread shards an
 //! operator asks random members to recover random shards, which must be refused while no majority is lost. Some seeds
@@ -43,6 +43,7 @@ mod root;
 mod rows;
 mod run;
 mod spared_turns;
+mod stale_reports;
 mod state;
 mod submits;
 mod sweeps;

@@ -20,13 +20,13 @@ use crate::{Error, MoveObstacle, Refusal};
 const SEVEN: Shape = Shape { machines: 7, initial: 7, ..Shape::SPREAD };
 
 /// Longer than any witness needs to call a member silent.
-const LONG_OUTAGE: u64 = 10 * SECOND;
+pub(super) const LONG_OUTAGE: u64 = 10 * SECOND;
 
 /// With this many free bytes a member runs, and takes no entries.
 const NEARLY_FULL: u64 = 2 << 10;
 
 /// Returns the three machines with shard 0, and the other members. No replica moves by itself from now on.
-fn hold_placement(world: &mut World<'_>) -> Result<([usize; 3], Vec<usize>), Broken> {
+pub(super) fn hold_placement(world: &mut World<'_>) -> Result<([usize; 3], Vec<usize>), Broken> {
     world.hold_moves(0)?;
     let homes = world.homes_of(0);
     let others = world.members().map(|(at, _)| at).filter(|at| !homes.contains(at)).collect();
