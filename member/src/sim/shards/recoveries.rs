@@ -161,7 +161,7 @@ fn two_replicas_that_run_are_a_majority_even_if_they_cannot_reach_each_other() {
 #[test]
 #[ignore = "long"]
 fn a_replica_that_is_still_restoring_counts_for_the_majority() {
-    assert_needs(&[Rule::StartingReplicaCounts], Shape::SPREAD, |world| {
+    assert_passes(Shape::SPREAD, |world| {
         let ([behind, ..], _) = hold_placement(world)?;
         let former = world.homes_of(0);
         let others = world.leave_behind(behind, true)?;
@@ -173,6 +173,23 @@ fn a_replica_that_is_still_restoring_counts_for_the_majority() {
         world.run_for(LONG_OUTAGE)?;
         expect_refusal(&world.recover(behind, 0)?, |it| *it == Refusal::NotLost)?;
         world.release_moves()?;
+        world.repair()
+    });
+}
+
+/// No report has any voters, so only the table shows the majority.
+#[test]
+#[ignore = "long"]
+fn two_replicas_that_are_still_restoring_are_a_majority() {
+    assert_needs(&[Rule::StartingReplicaCounts], Shape::SPREAD, |world| {
+        let ([dead, one, other], others) = hold_placement(world)?;
+        world.switch_off(dead);
+        for at in [one, other] {
+            world.end(at, End::Kill);
+            world.machines[at].app.hangs_until.insert(Thread::State(0), FOR_EVER);
+        }
+        world.run_for(LONG_OUTAGE)?;
+        expect_refusal(&world.recover(others[0], 0)?, |it| *it == Refusal::NotLost)?;
         world.repair()
     });
 }

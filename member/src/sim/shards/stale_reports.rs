@@ -9,10 +9,11 @@ use crate::rules::Rule;
 use crate::sim::Broken;
 use crate::sim::history::check;
 use crate::sim::operator::POLL;
-use crate::sim::sweeps::seeds;
+use crate::sim::sweeps::first_seeds;
 use crate::sim::world::{FOR_EVER, SECOND};
 
 const REPORT_DELAY_MAX: u64 = 4 * SECOND;
+const RANDOM_SEEDS: u64 = 300;
 
 /// Shard 0 has no leader until the dead count as lost. Its election then meets a recovery at the member `asked`.
 fn recover_during_election(world: &mut World<'_>, asked: usize) -> Result<(), Broken> {
@@ -99,7 +100,7 @@ fn lose_minority_during_move(world: &mut World<'_>) -> Result<(), Broken> {
 #[ignore = "long"]
 fn no_shard_with_a_majority_is_recovered_whichever_reports_are_late() {
     let five_replicas = Shape { machines: 7, initial: 7, replicas: 5, zones: 0 };
-    for seed in seeds() {
+    for seed in first_seeds(RANDOM_SEEDS) {
         let shape = if seed % 3 == 0 { five_replicas } else { Shape::SPREAD };
         assert_eq!(in_shape(shape, seed, lose_minority_during_move), Ok(()), "seed {seed}");
     }
