@@ -6,7 +6,7 @@ use std::io::{self, BufWriter, Write as _};
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 
-use raftring_member::{LogEntry, read_log};
+use raftring_member::{Failure, LogEntry, read_log};
 use serde_json::json;
 
 use crate::exit::{Exit, Problem};
@@ -62,7 +62,7 @@ pub(crate) fn run(
         }
     });
     written(result.and_then(|()| to.flush()))?;
-    read.map_err(|failure| Problem::of_file(directory, failure))?;
+    read.map_err(|failure| explain(directory, failure))?;
     match (range, from) {
         (None, _) => note("The log has no entries after its checkpoint."),
         (Some((first, _)), Some(from)) if from < first => note(&format!("The log begins at index {first}.")),
@@ -70,6 +70,15 @@ pub(crate) fn run(
         _ => {}
     }
     Ok(())
+}
+
+/// `status` advises this command for each replica that was set aside, also for one whose files were missing.
+fn explain(directory: &Path, failure: Failure) -> Problem {
+    if matches!(failure, Failure::NoData) && directory.join("set-aside").exists() {
+        let message = "this replica had lost its log when it was set aside, so its writes cannot be listed";
+        return Exit::Failed.because(message).at(directory.display());
+    }
+    Problem::of_file(directory, failure)
 }
 
 fn text_line(entry: &LogEntry<'_>, is_full: bool) -> String {

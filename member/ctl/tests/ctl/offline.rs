@@ -64,6 +64,16 @@ fn the_log_shows_each_write_at_its_index_and_the_one_that_panics() {
 }
 
 #[test]
+fn a_replica_that_was_set_aside_without_its_log_is_not_taken_for_a_wrong_directory() {
+    let site = Site::new();
+    let replica = site.path("set-aside-shard-5-1");
+    fs::create_dir(&replica).expect("a directory");
+    has(&site.expect(1, "log set-aside-shard-5-1"), "no data directory");
+    File::create(replica.join("set-aside")).expect("a marker");
+    has(&site.expect(1, "log set-aside-shard-5-1"), "had lost its log");
+}
+
+#[test]
 fn the_directory_with_the_latest_writes_is_recovered() {
     let site = Site::new();
     let mut members = site.cluster(3, |_| ());
