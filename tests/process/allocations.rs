@@ -7,6 +7,7 @@
 mod cluster;
 
 use std::sync::mpsc::channel;
+use std::time::{Duration, Instant};
 
 use crate::common::own_process::is_alone;
 use crate::counting::{self, Allocations, Role};
@@ -16,34 +17,68 @@ use cluster::{Cluster, FOLLOWERS, Rounds};
 /// one after 129: it holds the last 200 appends, whose rate etcd shows.
 const WARM_UP: usize = 600;
 
-/// Rounds that are counted, each of one message to every follower.
+/// Rounds after the warm-up, each of one message to every follower.
 const ROUNDS: usize = 400;
+
+/// A transport frees the memory that it has not used for this long, so it is no longer warm.
+const CORE_TICK: Duration = Duration::from_millis(100);
 
 /// One in a hundred messages may find that a queue or a pool has to grow after all: how many
 /// messages meet in one place is up to the scheduler, and a warm-up has not seen every pile.
-const GROWTH: f64 = 0.01;
+const GROWTH: u64 = (ROUNDS * FOLLOWERS / 100) as u64;
 
 /// The memory that a taken message owns: the list of its entries, whose bytes are slices.
-const OF_ITS_OWN: f64 = 1.0;
+const OF_ITS_OWN: u64 = 1;
 
-/// Allocations per message, of sending and of receiving threads.
-#[derive(Debug)]
-struct PerMessage {
-    sending: f64,
-    receiving: f64,
+/// Adds up the allocations of the rounds in which the transports are warm.
+struct Meter {
+    rounds: usize,
+    warm_rounds: usize,
+    /// Threads without a role count as senders, because nothing else runs.
+    sending: u64,
+    receiving: u64,
+    before_round: Allocations,
+    round_began: Instant,
+    previous_round_began: Instant,
 }
 
-impl PerMessage {
-    /// Other threads count as senders; nothing else runs.
-    fn of(allocations: Allocations) -> Self {
-        let messages = (ROUNDS * FOLLOWERS) as f64;
-        let sending = allocations.sending + allocations.other;
-        Self { sending: sending as f64 / messages, receiving: allocations.receiving as f64 / messages }
+impl Meter {
+    fn new() -> Self {
+        let now = Instant::now();
+        Self {
+            rounds: 0,
+            warm_rounds: 0,
+            sending: 0,
+            receiving: 0,
+            before_round: Allocations::until_now(),
+            round_began: now,
+            previous_round_began: now,
+        }
+    }
+
+    /// On a slow machine a follower may wait for a whole tick between two messages. Such a round is left out.
+    fn end_round(&mut self) {
+        let now = Instant::now();
+        let after_round = Allocations::until_now();
+        self.rounds += 1;
+        if self.rounds > WARM_UP && now - self.previous_round_began < CORE_TICK {
+            let allocations = after_round - self.before_round;
+            self.warm_rounds += 1;
+            self.sending += allocations.sending + allocations.other;
+            self.receiving += allocations.receiving;
+        }
+        self.before_round = after_round;
+        self.previous_round_began = self.round_began;
+        self.round_began = now;
+    }
+
+    fn messages(&self) -> u64 {
+        (self.warm_rounds * FOLLOWERS) as u64
     }
 }
 
 /// An application's thread that keeps its messages and lends them.
-fn lent_by_a_thread(cluster: &Cluster) -> Allocations {
+fn lent_by_a_thread(cluster: &Cluster) -> Meter {
     let mut messages = Rounds::new();
     measured(cluster, |index| {
         cluster.leader.send_ref(messages.next(index));
@@ -52,7 +87,7 @@ fn lent_by_a_thread(cluster: &Cluster) -> Allocations {
 }
 
 /// An application's thread that gives its messages away; making them is not counted.
-fn given_by_a_thread(cluster: &Cluster) -> Allocations {
+fn given_by_a_thread(cluster: &Cluster) -> Meter {
     let mut messages = Rounds::new();
     let first = cluster.arrived.last_index() + 1;
     let prepared: Vec<_> =
@@ -64,31 +99,30 @@ fn given_by_a_thread(cluster: &Cluster) -> Allocations {
     })
 }
 
-/// Allocations in the rounds after the warm-up.
-fn measured(cluster: &Cluster, mut round: impl FnMut(u64)) -> Allocations {
-    let mut indexes = cluster.arrived.last_index() + 1..;
-    indexes.by_ref().take(WARM_UP).for_each(&mut round);
-    let before = Allocations::until_now();
-    indexes.take(ROUNDS).for_each(&mut round);
-    Allocations::until_now() - before
+fn measured(cluster: &Cluster, mut round: impl FnMut(u64)) -> Meter {
+    let first = cluster.arrived.last_index() + 1;
+    let mut meter = Meter::new();
+    for index in (first..).take(WARM_UP + ROUNDS) {
+        round(index);
+        meter.end_round();
+    }
+    meter
 }
 
 /// A task on the leader's core that keeps its messages and lends them.
-fn lent_by_a_task(cluster: &Cluster) -> Allocations {
+fn lent_by_a_task(cluster: &Cluster) -> Meter {
     let (leader, arrived) = (cluster.leader.clone(), cluster.arrived.clone());
     let (done, result) = channel();
     let task = move || async move {
         let mut messages = Rounds::new();
         let first = arrived.last_index() + 1;
-        let mut before = Allocations::until_now();
+        let mut meter = Meter::new();
         for index in (first..).take(WARM_UP + ROUNDS) {
-            if index == first + WARM_UP as u64 {
-                before = Allocations::until_now();
-            }
             leader.send_ref(messages.next(index));
             arrived.until(index).await;
+            meter.end_round();
         }
-        let _ = done.send(Allocations::until_now() - before);
+        let _ = done.send(meter);
     };
     cluster.leader_cores.spawn(0, task).expect("core 0");
     result.recv().expect("the task ends well")
@@ -109,15 +143,12 @@ fn after_warm_up_only_messages_that_the_application_keeps_are_allocated() {
         ("send_ref from a task on the core", OF_ITS_OWN, lent_by_a_task(&cluster)),
     ];
     cluster.arrived.look(true);
-    measured.push(("the same to applications that only use references", 0.0, lent_by_a_task(&cluster)));
-    println!("allocations per message, {FOLLOWERS} followers, {ROUNDS} rounds:");
-    let measured = measured.into_iter().map(|(way, own, all)| (way, own, PerMessage::of(all)));
-    let measured: Vec<_> = measured.collect();
-    for (way, _, PerMessage { sending, receiving }) in &measured {
-        println!("  {way:<33} sending {sending:.4}  receiving {receiving:.4}");
-    }
-    for (way, own, PerMessage { sending, receiving }) in measured {
-        assert!(sending < GROWTH, "{way}: {sending} allocations per message that is sent");
-        assert!(receiving < own + GROWTH, "{way}: {receiving} per message that is received");
+    measured.push(("the same to applications that only use references", 0, lent_by_a_task(&cluster)));
+    for (way, own, meter) in measured {
+        let Meter { sending, receiving, .. } = meter;
+        let messages = meter.messages();
+        println!("{way}: {sending} allocations to send {messages} messages, and {receiving} to receive them");
+        assert!(sending < GROWTH, "{way}: sending allocates");
+        assert!(receiving < own * messages + GROWTH, "{way}: receiving allocates more than {own} a message");
     }
 }
