@@ -1,9 +1,10 @@
 //! Data directories that are old, damaged, deleted or in use.
 
 use std::fs;
+use std::ops::ControlFlow;
 use std::path::Path;
 
-use raftring_member::{ClientId, Config, Error, Failure, inspect, recover};
+use raftring_member::{ClientId, Config, Error, Failure, LogEntry, inspect, read_log, recover};
 use raftring_testkit::{PATIENCE, take_turn};
 
 use crate::cluster::{Site, together, words};
@@ -109,13 +110,27 @@ fn a_damaged_block_of_the_log_costs_at_most_the_last_write() {
             damaged[block * BLOCK..][..BLOCK].fill(byte);
             fs::write(path, damaged).expect("a change");
             match inspect(site.dir(0)) {
-                Ok(found) => cut += whole - found.last_index,
+                Ok(found) => {
+                    cut += usize::from(found.last_index < whole);
+                    assert!(count_writes(&site.dir(0)) >= 19, "block {block} of {}", path.display());
+                }
                 Err(failure) => refused += usize::from(matches!(failure, Failure::Damaged(_))),
             }
         }
         fs::write(path, bytes).expect("repaired");
     }
-    assert!(cut == 2 && refused >= 2 * 19, "{cut} writes were cut off, {refused} starts refused");
+    assert!(cut == 2 && refused >= 2 * 19, "{cut} logs were cut off, {refused} starts refused");
+}
+
+/// The member's own entries do not count. One of them may share an append with a write.
+fn count_writes(directory: &Path) -> usize {
+    let mut writes = 0;
+    let count = |entry: LogEntry<'_>| {
+        writes += usize::from(entry.kind == "write");
+        ControlFlow::Continue(())
+    };
+    read_log(directory, count).expect("a log");
+    writes
 }
 
 #[test]
