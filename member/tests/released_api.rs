@@ -1,4 +1,4 @@
-//! The public items of `raftring-member` in releases 03b039b, 0.3.0, 0.4.0 and 0.5.0. They are pinned if this test compiles.
+//! The public items of `raftring-member` in releases 03b039b, 0.3.0, 0.4.0, 0.5.0 and 0.6.0. They are pinned if this test compiles.
 //! Change it only by adding.
 #![allow(dead_code, deprecated, reason = "nothing here runs, and released names keep working")]
 
@@ -8,6 +8,8 @@ mod released;
 
 #[path = "released_api/added_in_0_5.rs"]
 mod added_in_0_5;
+#[path = "released_api/added_in_0_6.rs"]
+mod added_in_0_6;
 #[path = "released_api/errors_as_data.rs"]
 mod errors_as_data;
 

@@ -88,6 +88,22 @@ fn the_optional_fields_keep_their_names_and_their_order() {
 }
 
 #[test]
+fn the_result_line_of_engine_keeps_its_fields_and_its_names() {
+    for (flag, name) in [("--messages=bytes", "raftring"), ("--blocking", "tcp-blocking")] {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_raftring-perf"));
+        let output =
+            command.args(["engine", "--warmup=0", "--duration=10ms", flag]).output().expect("it starts");
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        let text = String::from_utf8(output.stdout).expect("text");
+        let start = format!("RESULT impl={name} mode=engine host=thread followers=2 ");
+        let line = text.lines().find(|line| line.starts_with(&start)).unwrap_or_default();
+        let mut names = line.split(' ').filter_map(|pair| pair.split('=').next());
+        let mut fields = FIELDS.into_iter().chain(["samples", "build"]);
+        assert!(fields.all(|field| names.any(|name| name == field)), "{text}");
+    }
+}
+
+#[test]
 fn the_result_line_of_member_keeps_its_fields_in_their_order() {
     const FIELDS: &str = "impl mode members in_flight size round calls_per_s p50_us p99_us cpu_us_per_call samples \
                           snapshots others_percent disturbed";

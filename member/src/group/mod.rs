@@ -31,6 +31,8 @@ pub(crate) mod raft_state;
 pub(crate) mod read_rounds;
 pub(crate) mod readiness;
 pub(crate) mod reads;
+#[cfg(test)]
+mod released_0_6;
 pub(crate) mod resource_limits;
 pub(crate) mod shared_reads;
 mod slow_members;

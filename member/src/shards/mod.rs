@@ -38,6 +38,8 @@ pub(crate) mod registry;
 mod released_0_4;
 #[cfg(test)]
 mod released_0_5;
+#[cfg(test)]
+mod released_0_6;
 pub(crate) mod root_group;
 pub(crate) mod root_state;
 pub(crate) mod router;

@@ -19,6 +19,8 @@ pub(crate) mod released_0_4;
 #[cfg(test)]
 mod released_0_5;
 #[cfg(test)]
+mod released_0_6;
+#[cfg(test)]
 mod released_versions;
 pub(crate) mod report;
 pub(crate) mod version;

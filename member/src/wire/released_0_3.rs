@@ -15,9 +15,9 @@ use super::pack;
 use super::version::is_later_membership;
 use crate::apply::clients::Clients;
 use crate::limits::Limits;
-use crate::sim::SimDir;
 use crate::snapshot::checkpoint::SnapshotMeta;
 use crate::snapshot::snapshot_file;
+use crate::test_support::SimDir;
 use crate::{CLIENTS_MAX, Config, Error, MEMBERS_MAX, Refusal, WRITE_BYTES_MAX};
 
 const A: &str = "http://a:1";

@@ -1,7 +1,8 @@
-//! A data directory that the first release has written.
+//! A data directory that the first release has written, and the flags that later releases have added.
 
 use std::fs;
 use std::path::Path;
+use std::process::Command;
 
 use raftring_testkit::wait_for;
 use serde_json::Value;
@@ -69,6 +70,15 @@ fn the_data_of_the_release_open_whole() {
         assert!(has(seconds) && keys.iter().all(|key| has(key.as_bytes())), "lease {id}: {lease:?}");
     }
     assert_eq!(door.put("new", "value"), Ok(48));
+}
+
+#[test]
+fn the_read_timeout_of_0_6_keeps_its_flag_and_its_default() {
+    let output = Command::new(env!("CARGO_BIN_EXE_raft_server")).arg("--help").output().expect("it starts");
+    let help = String::from_utf8(output.stdout).expect("text");
+    let (_, description) = help.split_once("--raft-read-timeout <").expect("the flag");
+    let (_, default) = description.split_once("[default: ").expect("a default");
+    assert!(default.starts_with("5s]"), "{help}");
 }
 
 fn read(name: &str) -> String {

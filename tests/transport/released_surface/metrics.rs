@@ -102,6 +102,30 @@ fn what_is_counted_of_a_member_is_read_by_name() {
 }
 
 #[test]
+fn the_reasons_of_0_6_for_a_drop_keep_their_labels() {
+    for (reason, label) in [
+        (DropReason::NoStream, "no_stream"),
+        (DropReason::Unsupported, "unsupported"),
+        (DropReason::ReservedType, "reserved_type"),
+        (DropReason::WrongFrom, "wrong_from"),
+        (DropReason::GapInEntries, "gap_in_entries"),
+        (DropReason::LacksEntry, "lacking"),
+    ] {
+        assert!(DropReason::EVERY.contains(&reason), "{label}");
+        let metrics = Metrics::default();
+        let peer = metrics.of_member(MemberId(2));
+        peer.dropped.count(reason, MessageClass::Other, 3);
+        assert_eq!(Vec::from_iter(peer.dropped.counts()), [(reason, MessageClass::Other, 3)]);
+        let sample = format!(
+            r#"raftring_dropped_messages_total{{Local="1",To="2",Reason="{label}",Class="other"}} 3"#
+        );
+        let text = metrics.families(MemberId(1)).to_text();
+        assert!(text.contains(&sample), "{text}");
+    }
+    assert!(DropReason::EVERY.starts_with(&DropReason::ALL));
+}
+
+#[test]
 fn appends_and_stages_are_measured() {
     let (now, meter) = (Instant::now(), AppendMeter::default());
     meter.add_at(now, 1, 100);

@@ -13,13 +13,15 @@
 //! | `cluster.rs` | members over loopback: messages, snapshots, routes, faults, statistics |
 //! | `metrics.rs`, `metric_names.txt` | names, types and labels of metrics |
 //! | `engine.rs` | the feature `raft-rs` |
-//! | `api/` | every documented item of releases 03b039b to 0.5.0, with its signature |
+//! | `engine_links.rs` | the hello and the frames of an engine's own messages, as bytes on a socket |
+//! | `api/` | every documented item of releases 03b039b to 0.6.0, with its signature |
 #![allow(deprecated, reason = "names of the release keep working when there are better ones")]
 
 mod api;
 mod cluster;
 #[cfg(feature = "raft-rs-any-codec")]
 mod engine;
+mod engine_links;
 mod events;
 mod handles;
 mod host;

@@ -15,6 +15,7 @@ mod recover_shards;
 mod released;
 mod released_0_4;
 mod released_0_5;
+mod released_0_6;
 mod repairs;
 mod sharded;
 mod shards;

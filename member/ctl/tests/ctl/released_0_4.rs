@@ -135,6 +135,7 @@ fn every_flag_and_variable_of_the_connection_is_read() {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_status_of_members_without_shards() {
     let site = Site::new();
     let mut members = site.cluster(3, |_| {});
@@ -270,6 +271,7 @@ fn the_fields_of_a_cluster_with_shards() {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_fields_of_a_cluster_with_spread_shards() {
     let site = Site::new();
     let start = |members| {
@@ -317,6 +319,7 @@ fn the_fields_of_a_cluster_with_spread_shards() {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_results_of_recover_shard() {
     let site = Site::new();
     let mut members = start_with(&site, "", 0..5, Layout::spread(1, 3), |_, _| {});

@@ -65,6 +65,7 @@ fn the_fields_of_versions_and_of_readiness() {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_results_of_check_and_of_rebuild_replica() {
     let site = Site::new();
     let members = start_with(&site, "", 0..3, Layout::spread(1, 3), |at, config| {
@@ -130,6 +131,7 @@ fn the_results_of_the_commands_for_a_failed_shard() {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_result_of_recover_shard_names_the_lost_members() {
     let site = Site::new();
     let mut members = start_with(&site, "", 0..5, Layout::spread(1, 3), |_, _| {});

@@ -25,6 +25,8 @@ pub(crate) mod logs;
 pub(crate) mod names;
 pub(crate) mod own_log;
 pub(crate) mod part;
+#[cfg(test)]
+mod released_0_6;
 pub(crate) mod replica_keys;
 pub(crate) mod restore;
 pub(crate) mod set_aside;

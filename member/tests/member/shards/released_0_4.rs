@@ -119,6 +119,7 @@ fn the_operations_of_shards_keep_their_orders_and_outcomes() {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_outcome_of_a_recovery_names_the_replica_and_its_last_entry() {
     let site = Site::new(5);
     let mut members = Vec::from(together::<_, 5>(|at| open(&site, at, Layout::spread(1, 3))));

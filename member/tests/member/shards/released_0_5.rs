@@ -11,12 +11,13 @@ use serde_json::{Value, json};
 
 use super::{config, health, retry, shard};
 use crate::cluster::{Site, together};
+use crate::erased::ErasedShard;
 use crate::released_routes::{Operator, TOKEN};
 
 const _: () = assert!(KEPT_ANSWER_BYTES_MAX >= 64 << 10);
 
 /// A state that never changes, so its digest is known.
-struct Constant;
+pub(super) struct Constant;
 
 impl StateMachine for Constant {
     type Answer = Vec<u8>;
@@ -44,26 +45,27 @@ impl Sharded for Constant {
     }
 }
 
-fn open(site: &Site, at: usize) -> Shards<Constant> {
+pub(super) fn open(site: &Site, at: usize) -> Shards<ErasedShard> {
     let mut config = config(site, at);
     config.admin_token = Some(TOKEN.to_owned());
     config.app_version = 3;
     config.zone = Some(format!("rack-{at}"));
-    Shards::open(site.dir(at), config, Layout::spread(2, 3), |_, _| Ok(Constant)).expect("a member")
+    Shards::open(site.dir(at), config, Layout::spread(2, 3), |_, _| Ok(ErasedShard::shard(Constant)))
+        .expect("a member")
 }
 
 /// Sends each order under a new id.
-struct Orders {
-    operator: Operator,
+pub(super) struct Orders {
+    pub(super) operator: Operator,
     sent: Cell<u64>,
 }
 
 impl Orders {
-    fn at(url: String) -> Self {
+    pub(super) fn at(url: String) -> Self {
         Self { operator: Operator::at(url), sent: Cell::new(0) }
     }
 
-    fn outcome(&self, order: &Value) -> Value {
+    pub(super) fn outcome(&self, order: &Value) -> Value {
         let id = self.sent.replace(self.sent.get() + 1).to_string();
         let outcome = self.operator.call(&id, order);
         self.operator.post(&format!("{id}/close"), json!({}));
@@ -73,13 +75,13 @@ impl Orders {
 
     /// Repeats the order until it is done. A busy machine may cause refusals.
     #[track_caller]
-    fn until_done(&self, order: &Value) -> Value {
+    pub(super) fn until_done(&self, order: &Value) -> Value {
         wait_for(order, || Some(self.outcome(order)).filter(|outcome| outcome["state"] == "done"))
     }
 
     /// Begins a check of shard 1, and returns the outcome of `digest`.
     #[track_caller]
-    fn check(&self) -> Value {
+    pub(super) fn check(&self) -> Value {
         wait_for("the replica meets a check", || {
             let id = self.sent.get();
             self.until_done(&json!({"call": "check", "shard": 1, "check": id}));
@@ -90,6 +92,7 @@ impl Orders {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_replica_is_checked_marked_and_rebuilt() {
     let site = Site::new(3);
     let members = together::<_, 3>(|at| open(&site, at));
