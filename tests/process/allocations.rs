@@ -1,125 +1,75 @@
-//! Once warm, sending allocates nothing, and receiving one piece a message, its list of entries, or
-//! nothing if the application only looks.
+//! Once warm, sending allocates nothing. Receiving allocates one list of entries for each message, or nothing if the application
+//! only uses references. A group's message costs one more allocation in each direction.
 //!
 //! The allocator counts every thread of the process: the application's and the leader's core as those that send, the
 //! followers' core as the one that receives.
 
 mod cluster;
+mod meter;
 
 use std::sync::mpsc::channel;
-use std::time::{Duration, Instant};
+
+use raftring::raftpb::Message;
+use raftring::{Bytes, Priority};
 
 use crate::common::own_process::is_alone;
-use crate::counting::{self, Allocations, Role};
-use cluster::{Cluster, FOLLOWERS, Rounds};
+use crate::counting::uncounted;
+use cluster::{Appends, Cluster};
+use meter::{Cost, Meter};
 
-/// Rounds before anything is counted: every queue, pool and table has grown to its size, the last
-/// one after 129: it holds the last 200 appends, whose rate etcd shows.
-const WARM_UP: usize = 600;
+/// The followers of most tests. Their rounds are short, and so they stay warm on a slow machine.
+const FOLLOWERS: u64 = 4;
 
-/// Rounds after the warm-up, each of one message to every follower.
-const ROUNDS: usize = 400;
+/// The proposals of an interleaved batch. Each goes to all followers before the next.
+const PROPOSALS: u64 = 3;
 
-/// A transport frees the memory that it has not used for this long, so it is no longer warm.
-const CORE_TICK: Duration = Duration::from_millis(100);
+const FREE: Cost = Cost { sending: 0, receiving: 0 };
 
-/// One in a hundred messages may find that a queue or a pool has to grow after all: how many
-/// messages meet in one place is up to the scheduler, and a warm-up has not seen every pile.
-const GROWTH: u64 = (ROUNDS * FOLLOWERS / 100) as u64;
+/// A message that the application takes owns the list of its entries, whose bytes are slices.
+const TAKEN: Cost = Cost { sending: 0, receiving: 1 };
 
-/// The memory that a taken message owns: the list of its entries, whose bytes are slices.
-const OF_ITS_OWN: u64 = 1;
+/// A group's message is also wrapped in a message between the members.
+const IN_GROUP: Cost = Cost { sending: 1, receiving: 2 };
 
-/// Adds up the allocations of the rounds in which the transports are warm.
-struct Meter {
-    rounds: usize,
-    warm_rounds: usize,
-    /// Threads without a role count as senders, because nothing else runs.
-    sending: u64,
-    receiving: u64,
-    before_round: Allocations,
-    round_began: Instant,
-    previous_round_began: Instant,
-}
-
-impl Meter {
-    fn new() -> Self {
-        let now = Instant::now();
-        Self {
-            rounds: 0,
-            warm_rounds: 0,
-            sending: 0,
-            receiving: 0,
-            before_round: Allocations::until_now(),
-            round_began: now,
-            previous_round_began: now,
-        }
-    }
-
-    /// On a slow machine a follower may wait for a whole tick between two messages. Such a round is left out.
-    fn end_round(&mut self) {
-        let now = Instant::now();
-        let after_round = Allocations::until_now();
-        self.rounds += 1;
-        if self.rounds > WARM_UP && now - self.previous_round_began < CORE_TICK {
-            let allocations = after_round - self.before_round;
-            self.warm_rounds += 1;
-            self.sending += allocations.sending + allocations.other;
-            self.receiving += allocations.receiving;
-        }
-        self.before_round = after_round;
-        self.previous_round_began = self.round_began;
-        self.round_began = now;
-    }
-
-    fn messages(&self) -> u64 {
-        (self.warm_rounds * FOLLOWERS) as u64
-    }
-}
-
-/// An application's thread that keeps its messages and lends them.
-fn lent_by_a_thread(cluster: &Cluster) -> Meter {
-    let mut messages = Rounds::new();
-    measured(cluster, |index| {
-        cluster.leader.send_ref(messages.next(index));
-        cluster.arrived.wait_for(index);
-    })
-}
-
-/// An application's thread that gives its messages away; making them is not counted.
-fn given_by_a_thread(cluster: &Cluster) -> Meter {
-    let mut messages = Rounds::new();
-    let first = cluster.arrived.last_index() + 1;
-    let prepared: Vec<_> =
-        (first..).take(WARM_UP + ROUNDS).map(|index| messages.next(index).to_vec()).collect();
-    let mut prepared = prepared.into_iter();
-    measured(cluster, |index| {
-        cluster.leader.send(prepared.next().expect("one a round"));
-        cluster.arrived.wait_for(index);
-    })
-}
-
-fn measured(cluster: &Cluster, mut round: impl FnMut(u64)) -> Meter {
-    let first = cluster.arrived.last_index() + 1;
-    let mut meter = Meter::new();
-    for index in (first..).take(WARM_UP + ROUNDS) {
-        round(index);
+/// Calls `send` in each round, which must send this many messages to each follower.
+fn measure(cluster: &Cluster, messages: u64, mut send: impl FnMut()) -> Meter {
+    let mut meter = Meter::new(messages * cluster.followers());
+    let mut expected = cluster.arrived.messages();
+    while !meter.is_done() {
+        send();
+        expected += meter.messages_per_round;
+        cluster.arrived.wait_for(expected);
         meter.end_round();
     }
     meter
 }
 
-/// A task on the leader's core that keeps its messages and lends them.
-fn lent_by_a_task(cluster: &Cluster) -> Meter {
-    let (leader, arrived) = (cluster.leader.clone(), cluster.arrived.clone());
+/// An application's thread keeps its messages, and passes references to `send`.
+fn measure_borrowed<T>(cluster: &Cluster, proposals: u64, send: impl Fn(&[Message]) -> T) -> Meter {
+    let mut appends = Appends::new(cluster.followers(), proposals);
+    measure(cluster, proposals, || drop(send(appends.next())))
+}
+
+/// An application's thread moves its messages into `send`. Making them is not counted.
+fn measure_owned<T>(cluster: &Cluster, proposals: u64, send: impl Fn(Vec<Message>) -> T) -> Meter {
+    let mut appends = Appends::new(cluster.followers(), proposals);
+    measure(cluster, proposals, || drop(send(uncounted(|| appends.next().to_vec()))))
+}
+
+/// A task on the leader's core keeps its messages, and sends references.
+fn measure_task(cluster: &Cluster) -> Meter {
+    let leader = cluster.leader.clone();
+    let arrived = cluster.arrived.clone();
+    let followers = cluster.followers();
     let (done, result) = channel();
     let task = move || async move {
-        let mut messages = Rounds::new();
-        let first = arrived.last_index() + 1;
-        let mut meter = Meter::new();
-        for index in (first..).take(WARM_UP + ROUNDS) {
-            leader.send_ref(messages.next(index));
-            arrived.until(index).await;
+        let mut appends = Appends::new(followers, 1);
+        let mut meter = Meter::new(followers);
+        let mut expected = arrived.messages();
+        while !meter.is_done() {
+            leader.send_ref(appends.next());
+            expected += followers;
+            arrived.until(expected).await;
             meter.end_round();
         }
         let _ = done.send(meter);
@@ -128,27 +78,79 @@ fn lent_by_a_task(cluster: &Cluster) -> Meter {
     result.recv().expect("the task ends well")
 }
 
+fn check_one_append_to_each(followers: u64) {
+    let cluster = Cluster::start(followers);
+    let leader = &cluster.leader;
+    measure_borrowed(&cluster, 1, |batch| leader.send_ref(batch)).check("send_ref from a thread", TAKEN);
+    measure_owned(&cluster, 1, |batch| leader.send(batch)).check("send from a thread", TAKEN);
+    measure_task(&cluster).check("send_ref from a task on the core", TAKEN);
+    cluster.arrived.look(true);
+    measure_task(&cluster).check("the same to applications that only use references", FREE);
+}
+
 #[test]
 #[ignore = "long"]
 fn after_warm_up_only_messages_that_the_application_keeps_are_allocated() {
+    if is_alone() {
+        check_one_append_to_each(FOLLOWERS);
+    }
+}
+
+#[test]
+#[ignore = "long"]
+fn a_fan_out_to_128_followers_allocates_no_more() {
+    if is_alone() {
+        check_one_append_to_each(128);
+    }
+}
+
+#[test]
+#[ignore = "long"]
+fn an_interleaved_batch_is_sorted_without_an_allocation() {
     if !is_alone() {
         return;
     }
-    counting::enter(Role::Sending);
-    let cluster = Cluster::start();
+    let cluster = Cluster::start(FOLLOWERS);
+    let leader = &cluster.leader;
+    measure_owned(&cluster, PROPOSALS, |batch| leader.send(batch)).check("send", TAKEN);
+    measure_borrowed(&cluster, PROPOSALS, |batch| leader.send_ref(batch)).check("send_ref", TAKEN);
+    measure_borrowed(&cluster, PROPOSALS, |batch| leader.send_slice(batch)).check("send_slice", TAKEN);
+}
 
-    let mut measured = vec![
-        ("send_ref from an application thread", OF_ITS_OWN, lent_by_a_thread(&cluster)),
-        ("send from an application thread", OF_ITS_OWN, given_by_a_thread(&cluster)),
-        ("send_ref from a task on the core", OF_ITS_OWN, lent_by_a_task(&cluster)),
-    ];
-    cluster.arrived.look(true);
-    measured.push(("the same to applications that only use references", 0, lent_by_a_task(&cluster)));
-    for (way, own, meter) in measured {
-        let Meter { sending, receiving, .. } = meter;
-        let messages = meter.messages();
-        println!("{way}: {sending} allocations to send {messages} messages, and {receiving} to receive them");
-        assert!(sending < GROWTH, "{way}: sending allocates");
-        assert!(receiving < own * messages + GROWTH, "{way}: receiving allocates more than {own} a message");
+#[test]
+fn a_message_of_a_group_costs_one_more_allocation_in_each_direction() {
+    if !is_alone() {
+        return;
+    }
+    let cluster = Cluster::start(FOLLOWERS);
+    let groups: Vec<_> = (1..=PROPOSALS).map(|id| cluster.open_group(id)).collect();
+    let send_singly = |batch: Vec<Message>| {
+        for message in batch {
+            groups[0].send([message]);
+        }
+    };
+    measure_owned(&cluster, 1, send_singly).check("Group::send of one message", IN_GROUP);
+    let send_together = |batch: Vec<Message>| {
+        // Each proposal belongs to another group.
+        let owners = groups.iter().flat_map(|group| [group; FOLLOWERS as usize]);
+        cluster.leader.send_groups(owners.zip(batch))
+    };
+    measure_owned(&cluster, PROPOSALS, send_together).check("send_groups", IN_GROUP);
+}
+
+#[test]
+fn the_bytes_of_an_engine_are_sent_and_received_without_an_allocation() {
+    if !is_alone() {
+        return;
+    }
+    let cluster = Cluster::start_engines(FOLLOWERS);
+    let bytes = Bytes::from(vec![7; 64]);
+    for priority in [Priority::Urgent, Priority::Bulk] {
+        let send = || {
+            for to in cluster::follower_ids(FOLLOWERS) {
+                cluster.leader.send_bytes(to, priority, bytes.clone()).expect("it is sent");
+            }
+        };
+        measure(&cluster, 1, send).check(&format!("send_bytes with {priority:?}"), FREE);
     }
 }

@@ -15,6 +15,8 @@ pub(crate) enum Role {
     Other,
     Sending,
     Receiving,
+    /// The thread prepares the input of a test.
+    Uncounted,
 }
 
 thread_local! {
@@ -22,11 +24,19 @@ thread_local! {
     static ROLE: Cell<Role> = const { Cell::new(Role::Other) };
 }
 
-static COUNTS: [AtomicU64; 3] = [const { AtomicU64::new(0) }; 3];
+static COUNTS: [AtomicU64; 4] = [const { AtomicU64::new(0) }; 4];
 
 /// From now on this thread's allocations count for `role`.
 pub(crate) fn enter(role: Role) {
     ROLE.set(role);
+}
+
+/// Calls `work`, whose allocations are left out of [`Allocations`].
+pub(crate) fn uncounted<T>(work: impl FnOnce() -> T) -> T {
+    let role = ROLE.replace(Role::Uncounted);
+    let result = work();
+    ROLE.set(role);
+    result
 }
 
 /// Allocations since the process began, or between two such moments.

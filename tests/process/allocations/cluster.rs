@@ -1,4 +1,4 @@
-//! A leader on one core, and many followers on another.
+//! A leader on one core, and its followers on another.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -7,18 +7,17 @@ use std::time::{Duration, Instant};
 use raftring::cores::available_cpus;
 use raftring::raftpb::{Entry, Message, MessageType};
 use raftring::{
-    Config, Cores, CoresConfig, Listen, MemberId, Origin, Raft, Signal, SnapshotStatus, Transport,
+    Bytes, Config, Cores, CoresConfig, Engine, Group, Listen, MemberId, Origin, Priority, Raft, Signal,
+    SnapshotStatus, StreamKind, Transport,
 };
 use raftring_testkit::PATIENCE;
 
 use crate::common::{NEVER, disable_timeouts};
 use crate::counting::{Role, enter};
 
-pub(crate) const FOLLOWERS: usize = 128;
-
 const LEADER: u64 = 1;
 
-/// A leader whose streams to all its followers are up.
+/// A leader whose links to all its followers are up.
 pub(crate) struct Cluster {
     pub(crate) leader: Transport,
     pub(crate) arrived: Arrived,
@@ -29,7 +28,21 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    pub(crate) fn start() -> Self {
+    pub(crate) fn start(followers: u64) -> Self {
+        Self::start_with(followers, |config, cores, arrived| {
+            Transport::start(config, cores, Arc::new(arrived)).expect("it starts")
+        })
+    }
+
+    /// Starts members that exchange the bytes of an engine.
+    pub(crate) fn start_engines(followers: u64) -> Self {
+        Self::start_with(followers, |config, cores, arrived| {
+            Transport::start_engine(config, cores, arrived).expect("it starts")
+        })
+    }
+
+    fn start_with(count: u64, start: fn(Config, &Cores, Arrived) -> Transport) -> Self {
+        enter(Role::Sending);
         let cpus = available_cpus();
         let cores = |cpu: usize, role| {
             let cores = Cores::start(&CoresConfig::on([cpu])).expect("a core starts");
@@ -39,23 +52,37 @@ impl Cluster {
         let leader_cores = cores(cpus[0], Role::Sending);
         let follower_cores = cores(cpus[cpus.len() - 1], Role::Receiving);
         let arrived = Arrived::default();
-        let leader = start(LEADER, &leader_cores, &arrived);
-        let followers: Vec<_> = follower_ids().map(|id| start(id, &follower_cores, &arrived)).collect();
-        for (id, follower) in follower_ids().zip(&followers) {
-            leader.add_peer(id, [url(follower)]).expect("a valid peer");
+        let start = |id, cores: &Cores| start(config(id, count), cores, arrived.clone());
+        let leader = start(LEADER, &leader_cores);
+        let followers: Vec<_> = follower_ids(count).map(|id| start(id, &follower_cores)).collect();
+        for follower in &followers {
+            leader.add_peer(follower.id(), [url(follower)]).expect("a valid peer");
             follower.add_peer(LEADER, [url(&leader)]).expect("a valid peer");
         }
-        let cluster = Self { leader, arrived, leader_cores, followers, _follower_cores: follower_cores };
-        cluster.wait_for_streams();
-        cluster
+        for follower in &followers {
+            for kind in StreamKind::ALL {
+                leader.until_linked(follower.id(), kind).wait(PATIENCE).expect("a link comes up");
+                follower.until_linked(LEADER, kind).wait(PATIENCE).expect("a link comes up");
+            }
+        }
+        Self { leader, arrived, leader_cores, followers, _follower_cores: follower_cores }
     }
 
-    /// Until a message to each follower is accepted and arrives: one that has no stream is dropped.
-    fn wait_for_streams(&self) {
-        for (n, message) in Rounds::new().next(1).iter().enumerate() {
-            wait_until("a stream is up", || self.leader.send_ref([message]).accepted == 1);
-            wait_until("it arrives", || self.arrived.messages() == n as u64 + 1);
+    pub(crate) fn followers(&self) -> u64 {
+        self.followers.len() as u64
+    }
+
+    /// Opens a group on all members, and returns it for the leader. Each replica has the id of its member.
+    pub(crate) fn open_group(&self, id: u64) -> Group {
+        let open = |member: &Transport| {
+            member.open_group(id, member.id(), Arc::new(self.arrived.clone())).expect("it is new")
+        };
+        let group = open(&self.leader);
+        for follower in &self.followers {
+            open(follower).add_replica(LEADER, LEADER);
+            group.add_replica(follower.id(), follower.id());
         }
+        group
     }
 }
 
@@ -68,11 +95,11 @@ impl Drop for Cluster {
     }
 }
 
-fn follower_ids() -> impl Iterator<Item = u64> {
-    (LEADER + 1..).take(FOLLOWERS)
+pub(crate) fn follower_ids(count: u64) -> impl Iterator<Item = u64> {
+    LEADER + 1..=LEADER + count
 }
 
-fn start(id: u64, cores: &Cores, arrived: &Arrived) -> Transport {
+fn config(id: u64, followers: u64) -> Config {
     let mut config = Config::new(id, 0x1a2b);
     config.listen = Listen::Address("127.0.0.1:0".parse().expect("an address"));
     disable_timeouts(&mut config);
@@ -82,21 +109,13 @@ fn start(id: u64, cores: &Cores, arrived: &Arrived) -> Transport {
     // Their histograms grow with the time that passes, and with how much a busy machine varies.
     config.stream_round_trips = false;
     // All followers dial at once, and all from one address.
-    config.handshakes_max = 4 * FOLLOWERS;
-    config.handshakes_per_address_max = 4 * FOLLOWERS;
-    Transport::start(config, cores, Arc::new(arrived.clone())).expect("it starts")
+    config.handshakes_max = config.handshakes_max.max(4 * followers as usize);
+    config.handshakes_per_address_max = config.handshakes_max;
+    config
 }
 
 fn url(transport: &Transport) -> String {
     format!("http://{}", transport.local_addr().expect("it listens"))
-}
-
-fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    while !condition() {
-        assert!(Instant::now() < deadline, "not in time: {what}");
-        std::thread::sleep(Duration::from_micros(100));
-    }
 }
 
 /// The application of every member: it counts what arrives, and drops it or leaves it to the transport.
@@ -118,25 +137,32 @@ impl Arrived {
         self.signal.raise();
     }
 
-    fn messages(&self) -> u64 {
+    /// The messages that all followers have received together.
+    pub(crate) fn messages(&self) -> u64 {
         self.messages.load(Ordering::Acquire)
     }
 
-    /// Rounds that arrived at all followers: the index of the last entry that all have.
-    pub(crate) fn last_index(&self) -> u64 {
-        self.messages() / FOLLOWERS as u64
+    /// Waits until this many messages have arrived. It polls often, because a round must be much shorter than a tick.
+    pub(crate) fn wait_for(&self, messages: u64) {
+        let deadline = Instant::now() + PATIENCE;
+        while self.messages() < messages {
+            assert!(Instant::now() < deadline, "a round does not arrive");
+            std::thread::sleep(Duration::from_micros(100));
+        }
     }
 
-    /// Until all followers have the entry.
-    pub(crate) fn wait_for(&self, index: u64) {
-        wait_until("a round arrives", || self.last_index() >= index);
-    }
-
-    /// The same, on a core.
-    pub(crate) async fn until(&self, index: u64) {
-        while self.last_index() < index {
+    /// Waits on a core until this many messages have arrived.
+    pub(crate) async fn until(&self, messages: u64) {
+        while self.messages() < messages {
             self.signal.raised().await;
         }
+    }
+}
+
+impl Engine for Arrived {
+    fn receive(&self, _: MemberId, _: Priority, messages: &[Bytes]) -> usize {
+        self.count(messages.len());
+        messages.len()
     }
 }
 
@@ -164,11 +190,15 @@ impl Raft for Arrived {
     fn report_snapshot(&self, _: MemberId, _: SnapshotStatus) {}
 }
 
-/// A MsgApp with one entry of 64 bytes to each follower, made once and used round after round.
-pub(crate) struct Rounds(Vec<Message>);
+/// The messages of a round, which are made once and reused. Each proposal is a MsgApp with one entry of 64 bytes to each follower.
+pub(crate) struct Appends {
+    messages: Vec<Message>,
+    followers: usize,
+    last_index: u64,
+}
 
-impl Rounds {
-    pub(crate) fn new() -> Self {
+impl Appends {
+    pub(crate) fn new(followers: u64, proposals: u64) -> Self {
         let entry = Entry { r#type: Some(0), term: Some(1), index: None, data: Some(vec![7; 64].into()) };
         let to = |id| Message {
             r#type: Some(MessageType::MsgApp as i32),
@@ -179,16 +209,20 @@ impl Rounds {
             entries: vec![entry.clone()],
             ..Message::default()
         };
-        Self(follower_ids().map(to).collect())
+        let messages = (0..proposals).flat_map(|_| follower_ids(followers)).map(to).collect();
+        Self { messages, followers: followers as usize, last_index: 0 }
     }
 
-    /// The same messages, with the entry at this index of the log.
-    pub(crate) fn next(&mut self, index: u64) -> &[Message] {
-        for message in &mut self.0 {
-            message.index = Some(index - 1);
-            message.commit = Some(index - 1);
-            message.entries[0].index = Some(index);
+    /// Returns the same messages, with the next entries of the log.
+    pub(crate) fn next(&mut self) -> &[Message] {
+        for proposal in self.messages.chunks_mut(self.followers) {
+            for message in proposal {
+                message.index = Some(self.last_index);
+                message.commit = Some(self.last_index);
+                message.entries[0].index = Some(self.last_index + 1);
+            }
+            self.last_index += 1;
         }
-        &self.0
+        &self.messages
     }
 }
