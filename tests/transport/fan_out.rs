@@ -1,19 +1,23 @@
-//! A leader with many followers: its core writes them round robin.
+//! A leader with many followers: its core writes them round robin, and messages share writes.
 
 use std::future::poll_fn;
 use std::mem::replace;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::channel;
 use std::task::Poll;
 
 use raftring::raftpb::Message;
-use raftring::{Cores, CoresConfig, Event, Sent, Transport};
+use raftring::{Config, Cores, CoresConfig, Event, Sent, Transport};
 use raftring_testkit::{PATIENCE, wait_until};
 
-use crate::common::{Member, app, disable_timeouts, peer_stats};
+use crate::common::{Member, NEVER, app, disable_timeouts, peer_stats};
 
 const FOLLOWERS: u64 = 15;
 const PROPOSALS: u64 = 200;
+
+/// The transport sorts the messages of this many proposals at once, and they fit one write to each follower.
+const FEW_PROPOSALS: u64 = 50;
 
 /// Sets its flag when it is dropped, also by a test that fails.
 #[derive(Default)]
@@ -27,7 +31,11 @@ impl Drop for Over {
 
 /// Starts a leader and its followers, and waits for their streams.
 fn start(cores: &Cores) -> (Member, Vec<Member>) {
-    let member = |id| Member::start(id, cores, "127.0.0.1:0".parse().expect("an address"), disable_timeouts);
+    start_with(cores, disable_timeouts)
+}
+
+fn start_with(cores: &Cores, adjust: fn(&mut Config)) -> (Member, Vec<Member>) {
+    let member = |id| Member::start(id, cores, "127.0.0.1:0".parse().expect("an address"), adjust);
     let (leader, followers) = (member(1), (2..2 + FOLLOWERS).map(member).collect::<Vec<_>>());
     for follower in &followers {
         leader.transport().add_peer_on(0, follower.id, [follower.url()]).expect("a valid peer");
@@ -63,8 +71,12 @@ async fn yield_now() {
 
 /// Checks that every follower receives all proposals in order.
 fn expect_all(followers: &[Member]) {
+    expect(followers, PROPOSALS);
+}
+
+fn expect(followers: &[Member], proposals: u64) {
     for follower in followers {
-        for index in 1..=PROPOSALS {
+        for index in 1..=proposals {
             let got = follower.application.next(PATIENCE).expect("no follower starves");
             assert_eq!(got.message.entries[0].index, Some(index), "follower {}", follower.id);
         }
@@ -131,4 +143,57 @@ fn a_thread_that_never_pauses_reaches_every_follower_in_order() {
     (1..=PROPOSALS).for_each(|index| propose(leader.transport(), index));
     expect_all(&followers);
     stop(&leader, &followers);
+}
+
+/// Calls `send`, which sends [`FEW_PROPOSALS`] to all followers. Returns the number of writes to each follower.
+fn count_writes(send: impl FnOnce(&Cores, &Transport)) -> Vec<u64> {
+    let cores = Cores::start(&CoresConfig::default()).expect("cores start");
+    let (leader, followers) = start_with(&cores, |config| {
+        // Link heartbeats and their echoes would be writes too.
+        config.heartbeat_interval = NEVER / 4;
+        config.stream_round_trips = false;
+    });
+    send(&cores, leader.transport());
+    expect(&followers, FEW_PROPOSALS);
+    let writes_to = |follower: &Member| {
+        let stream = peer_stats(leader.transport(), follower.id).msgapp;
+        stream.direct_writes + stream.ring_writes
+    };
+    let writes = followers.iter().map(writes_to).collect();
+    stop(&leader, &followers);
+    writes
+}
+
+#[test]
+fn the_calls_of_a_task_in_one_turn_share_one_write_for_each_follower() {
+    let writes = count_writes(|cores, leader| {
+        let leader = leader.clone();
+        let task = move || async move {
+            for message in (1..=FEW_PROPOSALS).flat_map(appends) {
+                assert_eq!(leader.send([message]).accepted, 1);
+            }
+        };
+        cores.spawn(0, task).expect("there is a core");
+    });
+    assert_eq!(writes[0], 2, "the first message of a turn is written at once");
+    assert_eq!(writes[1..], [1; FOLLOWERS as usize - 1]);
+}
+
+#[test]
+fn the_messages_of_one_call_of_a_thread_share_one_write_for_each_follower() {
+    let writes = count_writes(|cores, leader| {
+        // A blocked core holds no encoder, so no message has to be queued.
+        let (enter, entered) = channel();
+        let (leave, left) = channel::<()>();
+        let block = move || async move {
+            enter.send(()).expect("the test waits");
+            let _ = left.recv();
+        };
+        cores.spawn(0, block).expect("there is a core");
+        entered.recv_timeout(PATIENCE).expect("the core is blocked");
+        let batch: Vec<_> = (1..=FEW_PROPOSALS).flat_map(appends).collect();
+        assert_eq!(leader.send_slice(&batch).accepted, batch.len());
+        drop(leave);
+    });
+    assert_eq!(writes, [1; FOLLOWERS as usize]);
 }

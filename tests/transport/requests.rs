@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use crate::common::scripted::{Reply, Scripted};
 use crate::common::{NEVER, Pair, app};
 use bytes::Bytes;
+use raftring::raftpb::{Message, MessageType};
 use raftring::{
     Event, Fault, Injection, LinkReader, LinkRuntime, MemberId, PeerRequests, RejectReason, RequestError,
     Responder, Response, Side, StreamKind, WaitError,
@@ -344,8 +345,11 @@ fn only_links_carry_requests() {
     for kind in StreamKind::ALL {
         assert_eq!(pair.one.transport().request(3, kind, "x", PATIENCE).err(), Some(RequestError::NoLink));
     }
-    thread::sleep(Duration::from_millis(100));
-    assert_eq!(etcd.count(), 0);
+    // A request would be queued before this message, and the queue counts each post until its response.
+    assert_eq!(pair.one.transport().send([Message { to: Some(3), ..app(7, 1) }]).accepted, 1);
+    wait_until("the queue is empty", || etcd.count() > 0 && pair.one.transport().queued(3) == (0, 0));
+    let posted: Vec<_> = etcd.posts().iter().map(|post| post.message.kind()).collect();
+    assert_eq!(posted, [Some(MessageType::MsgApp)]);
 }
 
 #[test]

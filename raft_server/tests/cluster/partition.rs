@@ -3,7 +3,7 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use raftring_testkit::{wait_for, wait_until};
+use raftring_testkit::wait_for;
 
 use crate::cluster::Cluster;
 use crate::door::Door;
@@ -12,6 +12,9 @@ use crate::network::Network;
 use crate::tell::tell;
 
 const ELECTION_TIMEOUT: Duration = Duration::from_millis(1_000);
+
+/// A healing is measured in steps of at least this length.
+const STEP: Duration = Duration::from_millis(100);
 
 /// How long the leader is cut off once and a follower once: connections outlive the first, and not the
 /// second, for they end after five silent seconds.
@@ -87,13 +90,11 @@ fn part_and_mend(cluster: &mut Cluster, knife: &Knife) {
     let mut healing = Vec::new();
     for lasts in CUTS {
         for (role, after_leader) in [("leader", 0), ("follower", 1)] {
-            // A busy machine delays some attempts, and a timer that is too long delays them all.
-            wait_until("a partition heals within two election timeouts", || {
-                let member = (cluster.wait_for_leader() + after_leader) % cluster.members.len();
-                let took = cut_off(cluster, knife, member, lasts, &format!("{role}-{}", healing.len()));
-                healing.push(took);
-                took < 2 * ELECTION_TIMEOUT
-            });
+            let member = (cluster.wait_for_leader() + after_leader) % cluster.members.len();
+            let name = format!("{role}-{}", healing.len());
+            let took = cut_off(cluster, knife, member, lasts, &name);
+            assert!(took < 2 * ELECTION_TIMEOUT, "{name}: a cut of {lasts:?} has healed after {took:?}");
+            healing.push(took);
         }
     }
     cluster.wait_for_leader();
@@ -104,7 +105,7 @@ fn part_and_mend(cluster: &mut Cluster, knife: &Knife) {
     ));
 }
 
-/// One partition. Returns the time from its end until the partitioned member served a read of the last write,
+/// One partition. Returns the running time from its end until the partitioned member served a read of the last write,
 /// for which it must know the leader, reach it, and have caught up. The time that the majority needed for
 /// these writes is subtracted, because a slow machine delays catching up by as much.
 fn cut_off(cluster: &Cluster, knife: &Knife, member: usize, lasts: Duration, name: &str) -> Duration {
@@ -126,14 +127,34 @@ fn cut_off(cluster: &Cluster, knife: &Knife, member: usize, lasts: Duration, nam
     thread::sleep(lasts.saturating_sub(cut.elapsed()));
     let door = cluster[member].door();
     let last = format!("{name}-{}", WRITES - 1);
-    let began = Instant::now();
     knife.mend(cluster, member);
-    wait_for("a read through who was cut off", || door.get(&last).ok().flatten());
-    let healed = began.elapsed();
+    let healed = running_time(cluster, || {
+        wait_for("a read at the member that was cut off", || door.get(&last).ok().flatten());
+    });
     println!(
         "{name}: {ATTEMPTS} writes and reads refused, {WRITES} writes done in {writing:?}, healed in {healed:?}"
     );
     healed.saturating_sub(writing)
+}
+
+/// Returns how long the members have run during `work`. A [`STEP`] counts only after the raft thread of each member has responded,
+/// so this clock slows down with the machine, and stands still while a member is stalled.
+fn running_time(cluster: &Cluster, work: impl FnOnce() + Send) -> Duration {
+    let doors = cluster.doors();
+    thread::scope(|scope| {
+        let work = scope.spawn(work);
+        let mut time = Duration::ZERO;
+        loop {
+            thread::sleep(STEP);
+            for door in &doors {
+                door.status().expect("the member runs");
+            }
+            if work.is_finished() {
+                return time;
+            }
+            time += STEP;
+        }
+    })
 }
 
 /// How many writes and reads this member answered.

@@ -10,6 +10,7 @@ use rustix::process::Signal;
 
 use super::cluster::{Cluster, LEADER_TIMEOUT, key, value};
 use super::server;
+use crate::common::peer_stats;
 
 /// Goal: a crash of etcd under load is detected, reported and recovered from automatically, and no
 /// acknowledged write is lost.
@@ -18,6 +19,7 @@ use super::server;
 /// member as lost, and dials must keep their interval. Then etcd restarts with the same data, and every
 /// successful put must be in our log and in etcd. Our member has no timeouts, so recovery cannot wait for one.
 #[test]
+#[ignore = "long"]
 fn streams_recover_after_etcd_was_killed() {
     if server::is_missing() {
         return;
@@ -91,19 +93,45 @@ fn assert_loss_is_reported(cluster: &Cluster) {
     assert_eq!(cluster.application().count(mark, reported), 1);
 }
 
-/// Asserts ten dials per second and stream: enough to recover quickly, but no storm.
+/// Asserts ten dials per second and stream while the peer is needed: enough to recover quickly, but no storm.
+///
+/// Real time gives the most dials. The fewest are counted in intervals that each wait for the core, so a slow machine stretches
+/// the intervals as it delays the dials.
 fn assert_dials_keep_their_pace(cluster: &Cluster) {
-    let mark = cluster.application().mark();
-    for of_kind in StreamKind::ALL {
-        let failed = |event: &Event| matches!(event, Event::DialFailed { kind, error: DialError::Connect(_), .. } if *kind == of_kind);
-        wait_until("it is dialled again and again", || cluster.application().count(mark, failed) > 10);
-        let events = cluster.application().events(mark);
-        let dials: Vec<_> = events.iter().filter(|(_, event)| failed(event)).map(|(at, _)| *at).collect();
-        let mut pauses: Vec<_> = dials.windows(2).map(|pair| pair[1] - pair[0]).collect();
-        pauses.sort_unstable();
-        // The median, because a busy machine delays some of them.
-        let pause = pauses[pauses.len() / 2].as_millis();
-        assert!((75..=1_000).contains(&pause), "between dials of {of_kind}: {pauses:?}");
+    const INTERVAL: Duration = Duration::from_millis(100);
+    const INTERVALS: usize = 20;
+    // At each edge of the measurement one dial may fall on the other side.
+    const EDGES: usize = 2;
+
+    let application = cluster.application();
+    let transport = cluster.member().transport();
+    let count_dials = |mark, of_kind| {
+        application.count(mark, |event| {
+            matches!(event, Event::DialFailed { kind, error: DialError::Connect(_), .. } if *kind == of_kind)
+        })
+    };
+    // A caller that awaits a stream ends the slower pace for dead peers.
+    let await_stream = || drop(transport.until_active(cluster.etcd_id));
+
+    wait_until("etcd's port refuses", || transport.is_refusing(cluster.etcd_id));
+    let mark = application.mark();
+    await_stream();
+    wait_until("a refusal ends the quick dials of each stream", || {
+        StreamKind::ALL.into_iter().all(|kind| count_dials(mark, kind) > 0)
+    });
+
+    let began = Instant::now();
+    let mark = application.mark();
+    for _ in 0..INTERVALS {
+        await_stream();
+        std::thread::sleep(INTERVAL);
+        peer_stats(transport, cluster.etcd_id.0);
+    }
+    for kind in StreamKind::ALL {
+        let dials = count_dials(mark, kind);
+        let elapsed = began.elapsed();
+        let most = elapsed.div_duration_f64(INTERVAL) as usize + EDGES;
+        assert!((INTERVALS - EDGES..=most).contains(&dials), "{dials} dials of {kind} in {elapsed:?}");
     }
 }
 
@@ -112,6 +140,7 @@ const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// etcd is still the leader when our member returns.
 #[test]
+#[ignore = "long"]
 fn streams_recover_after_our_member_restarts_within_the_election_timeout() {
     comes_back_after(Duration::ZERO);
 }

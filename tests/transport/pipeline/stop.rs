@@ -2,10 +2,10 @@
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
-use std::os::unix::net::UnixListener;
+use std::os::unix::net::{UnixListener, UnixStream};
+use std::path::PathBuf;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
 use raftring::raftpb::Message;
 use raftring::routes::{Answer, Reply as RouteReply, Request};
@@ -123,29 +123,90 @@ impl HeldCore {
     }
 }
 
-/// The response and the removal are handled together; the gauge must return to 0.
+/// Peer 3, which the test serves on a unix socket. There a write has arrived when it returns.
+struct UnixPeer {
+    path: PathBuf,
+    /// The first line of each connection, in the order of their connects.
+    requests: Receiver<(String, UnixStream)>,
+}
+
+impl UnixPeer {
+    /// Adds the peer, and waits until it is dialled.
+    fn add(setup: &Setup, name: &str) -> Self {
+        let path = std::env::temp_dir().join(format!("raftring-{name}-{}", std::process::id()));
+        let listener = UnixListener::bind(&path).expect("an unused name");
+        let (sender, requests) = channel();
+        std::thread::spawn(move || {
+            let mut kept = Vec::new();
+            for stream in listener.incoming().map_while(Result::ok) {
+                let mut line = String::new();
+                let _ = BufReader::new(&stream).read_line(&mut line);
+                let _ = sender.send((line, stream.try_clone().expect("a descriptor")));
+                kept.push(stream);
+            }
+        });
+        setup.one.transport().add_peer(3, [format!("unix://{}", path.display())]).expect("a valid peer");
+        let peer = Self { path, requests };
+        peer.next_request();
+        peer
+    }
+
+    fn next_request(&self) -> (String, UnixStream) {
+        self.requests.recv_timeout(PATIENCE).expect("a request arrives")
+    }
+
+    fn next_post(&self) -> UnixStream {
+        loop {
+            let (line, stream) = self.next_request();
+            if line.starts_with("POST ") {
+                return stream;
+            }
+        }
+    }
+
+    /// Returns the first lines of all connections that were made before this call, and were not taken yet.
+    fn remaining_requests(&self) -> Vec<String> {
+        const LAST: &str = "last\n";
+        let mut last = UnixStream::connect(&self.path).expect("it listens");
+        last.write_all(LAST.as_bytes()).expect("it is read");
+        std::iter::repeat_with(|| self.next_request().0).take_while(|line| line != LAST).collect()
+    }
+}
+
+impl Drop for UnixPeer {
+    fn drop(&mut self) {
+        let _ = std::fs::remove_file(&self.path);
+    }
+}
+
+/// The response and the removal are handled together; the gauge must stay at 0.
 #[test]
 fn a_post_that_succeeds_after_the_peer_was_removed_does_not_activate_it() {
     let mut held = None;
-    let setup = Setup::start_with(|config| held = Some(HeldCore::serve(config)), |_| Reply::Held);
+    let setup = Setup::start_with(|config| held = Some(HeldCore::serve(config)), |_| Reply::taken());
     let held = held.expect("a path");
-    setup.send(apps(4));
-    setup.wait_for_posts(4);
+    let peer = UnixPeer::add(&setup, "answering");
+    setup.send(apps(4).map(|message| Message { to: Some(3), ..message }));
+    let posts = [(); 4].map(|()| peer.next_post());
+    // The core takes the next two calls from its mailbox together. So it polls no socket between the responses and the removal.
     let _asking = held.enter(&setup);
-    setup.two.release();
-    // Gives the responses time to arrive. If they are late the test proves less, but does not fail.
-    std::thread::sleep(Duration::from_millis(100));
-    let ending = setup.one.transport().remove_peer(2);
+    let respond = move || {
+        for mut post in &posts {
+            post.write_all(b"HTTP/1.1 204 No Content\r\nX-Etcd-Cluster-Id: 1a2b\r\n\r\n")
+                .expect("it is open");
+        }
+        std::future::ready(())
+    };
+    setup.cores.spawn(0, respond).expect("there is a core");
+    let ending = setup.one.transport().remove_peer(3);
     held.leave.send(()).expect("the core waits");
     assert!(ending.wait(PATIENCE));
-    let count = |what: fn(&Event) -> bool| {
-        setup.application().events.lock().expect("no panic").iter().filter(|event| what(event)).count()
-    };
-    let active = count(|event| matches!(event, Event::PeerActive { .. }));
-    assert_eq!(active, count(|event| matches!(event, Event::PeerInactive { .. })));
+    assert_eq!(setup.dropped(3, |_| true), 0, "all posts have succeeded");
+    assert!(!setup.application().saw(|event| matches!(event, Event::PeerActive { .. })));
     let text = setup.one.transport().metrics_text();
-    let gauge = text.lines().find(|line| line.starts_with("etcd_network_active_peers{"));
-    assert!(gauge.is_none_or(|line| line.ends_with(" 0")), "{gauge:?}");
+    for gauge in text.lines().filter(|line| line.starts_with("etcd_network_active_peers{")) {
+        assert!(gauge.ends_with(" 0"), "{gauge}");
+    }
 }
 
 /// A post that has not started yet must not start: over a unix socket it would arrive before it could be
@@ -155,28 +216,13 @@ fn nothing_is_posted_to_a_unix_socket_after_its_peer_was_removed() {
     let mut held = None;
     let setup = Setup::start_with(|config| held = Some(HeldCore::serve(config)), |_| Reply::taken());
     let held = held.expect("a path");
-    let path = std::env::temp_dir().join(format!("raftring-removed-{}", std::process::id()));
-    let listener = UnixListener::bind(&path).expect("an unused name");
-    let (asked, asks) = channel();
-    std::thread::spawn(move || {
-        let mut kept = Vec::new();
-        for stream in listener.incoming().map_while(Result::ok) {
-            let mut line = String::new();
-            let mut reader = BufReader::new(stream);
-            let _ = reader.read_line(&mut line);
-            let _ = asked.send(line);
-            kept.push(reader);
-        }
-    });
-    setup.one.transport().add_peer(3, [format!("unix://{}", path.display())]).expect("a valid peer");
-    asks.recv_timeout(PATIENCE).expect("it is dialled");
+    let peer = UnixPeer::add(&setup, "removed");
     let _asking = held.enter(&setup);
     setup.send(apps(4).map(|message| Message { to: Some(3), ..message }));
     let ending = setup.one.transport().remove_peer(3);
     held.leave.send(()).expect("the core waits");
-    let ended = ending.wait(PATIENCE);
-    std::fs::remove_file(&path).expect("it is there");
-    assert!(ended, "the removal waits for no response");
+    assert!(ending.wait(PATIENCE), "the removal waits for no response");
     assert_eq!((setup.dropped(3, stopped), setup.dropped(3, |_| true)), (4, 4));
-    assert!(asks.try_iter().all(|line| !line.starts_with("POST ")));
+    let requests = peer.remaining_requests();
+    assert!(requests.iter().all(|line| !line.starts_with("POST ")), "{requests:?}");
 }
