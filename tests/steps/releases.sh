@@ -1,11 +1,12 @@
 # Rolling upgrades: programs built from earlier releases run beside today's.
 
-# The tests that need a real build of a release before 0.4.0. Only the step `old_upgrades` runs them.
-old_upgrades=(before_0_4:: upgrades::members_of_the_release)
+# The tests that need a real build of a release before 0.6.0. Only the step `old_upgrades` runs them.
+old_upgrades=(before_0_6:: upgrades::members_of_the_release)
 without_old_upgrades=(--skip "${old_upgrades[0]}" --skip "${old_upgrades[1]}")
 
-# The commit of 0.5.0. The programs of all releases join its workspace, so that they share their dependencies.
-latest_release=23462f7c
+# The commit of 0.6.0. The programs of all releases join its workspace, so that they share their dependencies.
+# tests/kit/src/release.rs has the same commits.
+latest_release=4b5b3497
 
 # unpack_release <commit>: puts its sources into $target/released/<commit>.
 unpack_release() {
@@ -17,67 +18,69 @@ unpack_release() {
     mkdir -p "$source" && git archive "$1" | tar -x -C "$source"
 }
 
-# add_programs <commit> <the member's main file>: adds a package that builds two of today's test programs against that release.
-add_programs() {
-    local source=$target/released/$1 package=$target/released/$latest_release/programs/$1
-    unpack_release "$1" && mkdir -p "$package" || return
-    cat >"$package/Cargo.toml" <<MANIFEST
+# add_package <commit> <name> <main file> <dependencies>: adds the package of the program released_<name>_<commit>.
+add_package() {
+    local package=$target/released/$latest_release/programs/$2-$1
+    mkdir -p "$package" && cat >"$package/Cargo.toml" <<MANIFEST
 [package]
-name = "programs-$1"
+name = "$2-$1"
 edition = "2024"
 
 [[example]]
-name = "released_echo_$1"
-path = "$PWD/tests/transport/rolling_upgrade/echo.rs"
-
-[[example]]
-name = "released_member_$1"
-path = "$PWD/$2"
+name = "released_$2_$1"
+path = "$3"
 
 [dependencies]
-bytes = "1"
-raftring = { path = "$source" }
-raftring-member = { path = "$source/member", features = ["tls-ring"] }
+$4
 MANIFEST
 }
 
-# add_ctl <commit>: adds the raftring-ctl of that release to the package of `add_programs`.
-add_ctl() {
-    local source=$target/released/$1/member/ctl
-    cat >>"$target/released/$latest_release/programs/$1/Cargo.toml" <<MANIFEST
-$(sed -n '/^\[dependencies\]/,/^$/p' "$source/Cargo.toml" | grep -v -e '^\[' -e '^raftring')
-
-[[example]]
-name = "released_ctl_$1"
-path = "$source/src/main.rs"
-MANIFEST
+# add_todays <commit> <name> <main file>: builds one of today's test programs against that release.
+add_todays() {
+    local source=$target/released/$1
+    add_package "$1" "$2" "$PWD/$3" "bytes = \"1\"
+raftring = { path = \"$source\" }
+raftring-member = { path = \"$source/member\", features = [\"tls-ring\"] }"
 }
 
-# Builds the packages of `add_programs`, and the raftring-ctl and the Redis example of the latest release.
+# add_its_own <commit> <name> <directory of a package>: builds a program of that release.
+add_its_own() {
+    local source=$target/released/$1 dependencies
+    dependencies=$(sed -E -n -e "s#^(raftring-member = \{ )[^,]*#\1path = \"$source/member\"#" \
+        -e '/^\[dependencies\]/,/^$/{/^\[/!p}' "$source/$3/Cargo.toml")
+    add_package "$1" "$2" "$source/$3/src/main.rs" "$dependencies"
+}
+
+# add_release <commit> <the member's main file>: unpacks the release, and adds the programs that all releases have.
+add_release() {
+    unpack_release "$1" && add_todays "$1" echo tests/transport/rolling_upgrade/echo.rs && add_todays "$1" member "$2"
+}
+
+add_latest_release() {
+    rm -rf "$target/released/$latest_release/programs"
+    add_release "$latest_release" member/ctl/examples/released_server.rs &&
+        add_todays "$latest_release" engine tests/transport/rolling_upgrade/engine.rs &&
+        add_its_own "$latest_release" ctl member/ctl &&
+        add_its_own "$latest_release" redis member/examples/redis
+}
+
+# Builds the packages of `add_package`.
 #
-# The build has today's lock file, intermediate files and features, so it compiles hardly any dependency again.
+# The build has today's lock file, profiles, intermediate files and features, so it compiles hardly any dependency again.
 # The wrapper changes the hashes of the release's own crates, whose files would otherwise replace those of today's crates.
 build_programs() {
-    local manifest=$target/released/$latest_release/Cargo.toml built=$target/released/target/debug
+    local manifest=$target/released/$latest_release/Cargo.toml
     cp Cargo.lock "$(dirname "$manifest")/"
-    sed -i 's|^members = \[$|members = ["programs/*",|' "$manifest"
+    # Both manifests end with their profiles.
+    sed -i -e 's|^members = \[$|members = ["programs/*",|' -e '/^\[profile\./,$d' "$manifest"
+    sed -n '/^\[profile\./,$p' Cargo.toml >>"$manifest"
     step "programs of earlier releases" with CARGO_BUILD_BUILD_DIR="$target" RUSTC_WORKSPACE_WRAPPER="$(command -v env)" \
-        cargo build --manifest-path "$manifest" --target-dir "$target/released/target" "${everything[@]}" \
-        --example 'released_*' --bin raftring-ctl --bin raftring-redis &&
-        ln -f "$built/raftring-ctl" "$(released_programs)/released_ctl_$latest_release" &&
-        ln -f "$built/raftring-redis" "$(released_programs)/released_redis_$latest_release"
+        cargo build --manifest-path "$manifest" --target-dir "$target/released/target" "${unpublished[@]}" --example 'released_*_*'
 }
 
-add_recent_programs() {
-    rm -rf "$target/released/$latest_release/programs"
-    add_programs "$latest_release" member/ctl/examples/released_server.rs &&
-        add_programs a152860e member/tests/upgrade/server_0_4.rs &&
-        add_ctl a152860e
-}
-
-# Builds the programs of 0.4.0 and 0.5.0.
+# Builds the programs of 0.6.0.
 step_build_release() {
-    add_recent_programs && build_programs
+    add_latest_release && build_programs
 }
 
 released_programs() {
@@ -89,37 +92,42 @@ with_release() {
     with RAFTRING_RELEASED_PROGRAMS="$(released_programs)" "$@"
 }
 
-# Only the upgrades from 0.4.0 and 0.5.0. `--long` does not need this step.
+# test_upgrades <what> <filters...>
+test_upgrades() {
+    build_tests --examples || return
+    step "$1" with_few_threads test_with --test transport --test upgrade --test ctl -- --ignored "${@:2}"
+    step "$1: the servers" with_few_threads test_unpublished --test redis --test cluster -- --ignored "${@:2}"
+}
+
+# Only the upgrades from 0.6.0. `--long` does not need this step.
 step_upgrades() {
-    step_build_release && build_tests --examples || return
-    step "upgrade of the transport" with_release test_all --test transport -- --include-ignored rolling_upgrade:: \
-        "${without_old_upgrades[@]}"
-    step "upgrades of raftring-member and raftring-ctl" with_release test_all --test upgrade -- --ignored "${without_old_upgrades[@]}"
-    step "files of earlier releases, and upgrades of the Redis example" with_release test_all --test ctl --test redis -- \
-        --ignored released "${without_old_upgrades[@]}"
+    step_build_release && test_upgrades "upgrades from 0.6.0" _0_6 "${without_old_upgrades[@]}"
 }
 
 # The raft server of the first release has its own target directory, because today's has the same name.
 step_build_first_release() {
     local source=$target/released/3fb1af7
     has_protoc && unpack_release 3fb1af7 || return
-    step "raft server of 3fb1af7" with RUSTC_WORKSPACE_WRAPPER= CARGO_PROFILE_DEV_DEBUG=false \
+    step "raft server of 3fb1af7" with CARGO_PROFILE_DEV_DEBUG=false \
         cargo build --manifest-path "$source/Cargo.toml" --package raft_server --locked --target-dir "$source/target"
     export RAFTRING_RELEASED_SERVER=$source/target/debug/raft_server
 }
 
-# Builds the programs of 0.2.0 and 0.3.0 too.
+# Builds the programs of 0.2.0 to 0.5.0 too.
 step_build_old_releases() {
-    add_recent_programs &&
-        add_programs bc0ce962 member/tests/upgrade/server_0_3.rs &&
-        add_programs 03b039b member/tests/upgrade/server.rs &&
+    add_latest_release &&
+        add_release 23462f7c member/ctl/examples/released_server.rs &&
+        add_its_own 23462f7c ctl member/ctl &&
+        add_its_own 23462f7c redis member/examples/redis &&
+        add_release a152860e member/tests/upgrade/server_0_4.rs &&
+        add_its_own a152860e ctl member/ctl &&
+        add_release bc0ce962 member/tests/upgrade/server_0_3.rs &&
+        add_release 03b039b member/tests/upgrade/server.rs &&
         build_programs
 }
 
-# The upgrades from the releases before 0.4.0. `--all` has this step.
+# The upgrades from the releases before 0.6.0. `--all` has this step.
 step_old_upgrades() {
     step_build_first_release
-    step_build_old_releases && build_tests --examples || return
-    step "upgrades from releases before 0.4.0" with RUST_TEST_THREADS="${RUST_TEST_THREADS:-3}" with_release \
-        test_all --test transport --test upgrade --test ctl --test cluster -- --ignored "${old_upgrades[@]}"
+    step_build_old_releases && test_upgrades "upgrades from releases before 0.6.0" "${old_upgrades[@]}"
 }

@@ -2,6 +2,7 @@
 //! the same with whole members, `tests/run.sh --long`.
 
 mod echo;
+mod engine;
 mod links;
 
 use std::io::{Read, Write};

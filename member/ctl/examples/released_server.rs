@@ -1,5 +1,5 @@
-//! The member of `member/tests/upgrade/`, with what 0.5.0 has added. `tests/run.sh` also builds it against that release, so it uses
-//! only that API.
+//! The member of `member/tests/upgrade/`, with what 0.5.0 has added. `tests/run.sh` also builds it against that release and
+//! later ones, so it uses only the API of 0.5.0.
 //!
 //! It is `server_0_4.rs`. With shards, it has digests and these commands too, and `APP_VERSION` has the version of the application.
 //!

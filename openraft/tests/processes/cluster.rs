@@ -2,14 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read, Write};
-use std::net::TcpStream;
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::net::{Ipv4Addr, TcpStream};
+use std::path::PathBuf;
+use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use raftring_testkit::{PATIENCE, example, own_host, wait_for};
+use raftring_testkit::{LocalCluster, PATIENCE, example, own_host, wait_for};
 
 /// The arguments of a member, one in each line.
 pub(crate) const ARGUMENTS: &str = "RAFTRING_TEST_MEMBER";
@@ -25,25 +25,17 @@ pub(crate) enum Version {
     V010WithPreVotes,
 }
 
-/// An empty directory for the test on this host.
-pub(crate) fn new_folder(host: &str) -> PathBuf {
-    let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("processes-{host}"));
-    let _ = std::fs::remove_dir_all(&folder);
-    std::fs::create_dir_all(&folder).expect("a folder");
-    folder
-}
-
 /// Sends requests to the members on one host.
 #[derive(Clone)]
-pub(crate) struct Client(String);
+pub(crate) struct Client(Ipv4Addr);
 
 impl Client {
-    pub(crate) fn address(&self, id: u64) -> String {
+    pub(crate) fn address(&self, id: usize) -> String {
         format!("{}:{}", self.0, 5000 + id)
     }
 
     /// Returns the status and the body of the response.
-    fn http(&self, id: u64, request: &str, body: &str) -> io::Result<(u16, String)> {
+    fn http(&self, id: usize, request: &str, body: &str) -> io::Result<(u16, String)> {
         let mut stream = TcpStream::connect(self.address(id))?;
         stream.set_read_timeout(Some(PATIENCE / 6))?;
         let len = body.len();
@@ -58,12 +50,12 @@ impl Client {
     }
 
     /// The body of the response, if the request has succeeded.
-    pub(crate) fn ask(&self, id: u64, request: &str, body: &str) -> Option<String> {
+    pub(crate) fn ask(&self, id: usize, request: &str, body: &str) -> Option<String> {
         self.http(id, request, body).ok().and_then(|(status, body)| (status == 200).then_some(body))
     }
 
     /// A number in the status of a member.
-    pub(crate) fn status(&self, id: u64, name: &str) -> Option<u64> {
+    pub(crate) fn status(&self, id: usize, name: &str) -> Option<usize> {
         let status = self.ask(id, "GET /status", "")?;
         status.split_whitespace().find_map(|field| field.strip_prefix(name)?.strip_prefix('=')?.parse().ok())
     }
@@ -71,15 +63,17 @@ impl Client {
 
 pub(crate) struct Cluster {
     pub(crate) client: Client,
-    folder: PathBuf,
-    pub(crate) members: BTreeMap<u64, (Child, Version)>,
+    pub(crate) members: LocalCluster,
+    /// The version with which each member was last started.
+    pub(crate) versions: BTreeMap<usize, Version>,
 }
 
 impl Cluster {
     /// Bootstraps a cluster of the members 1 to 3.
     pub(crate) fn new(version: Version) -> Self {
-        let host = own_host().to_string();
-        let mut cluster = Self { folder: new_folder(&host), client: Client(host), members: BTreeMap::new() };
+        let host = own_host();
+        let mut cluster =
+            Self { client: Client(host), members: LocalCluster::new(host), versions: BTreeMap::new() };
         (1..=3).for_each(|id| cluster.start(id, version));
         let nodes: String = (1..=3).map(|id| format!("{id}={} ", cluster.client.address(id))).collect();
         wait_for("the cluster forms", || {
@@ -89,15 +83,16 @@ impl Cluster {
         cluster
     }
 
-    pub(crate) fn file(&self, id: u64) -> PathBuf {
-        self.folder.join(format!("{id}.redb"))
+    pub(crate) fn file(&self, id: usize) -> PathBuf {
+        self.members.path(&format!("{id}.redb"))
     }
 
-    pub(crate) fn start(&mut self, id: u64, version: Version) {
+    pub(crate) fn start(&mut self, id: usize, version: Version) {
         let arguments = [id.to_string(), self.client.address(id), self.file(id).display().to_string()];
-        let mut command = Command::new("sh");
+        let mut command = Command::new("bash");
         // A write beyond the limit on the size of files fails without a signal, as on a full disk.
-        command.args(["-c", "trap '' XFSZ; exec \"$@\"", "sh"]).stdout(Stdio::null()).stderr(Stdio::piped());
+        // `cat` writes the log, because it has no such limit.
+        command.args(["-c", r#"trap '' XFSZ; exec "$@" 2> >(cat >&2)"#, "bash"]).stdout(Stdio::null());
         if version == Version::V09 {
             command.arg(example("member_09")).args(arguments);
         } else {
@@ -107,43 +102,33 @@ impl Cluster {
         if version == Version::V010WithPreVotes {
             command.env("PRE_VOTE", "1");
         }
-        self.members.insert(id, (command.spawn().expect("it starts"), version));
+        self.members.spawn(id, &mut command);
+        self.versions.insert(id, version);
     }
 
     /// Kills a member. It must not have exited or panicked before.
-    pub(crate) fn kill(&mut self, id: u64) {
-        let (mut member, version) = self.members.remove(&id).expect("it runs");
-        member.kill().expect("it is a child");
-        let output = member.wait_with_output().expect("it has ended");
-        let errors = String::from_utf8_lossy(&output.stderr);
-        assert!(
-            output.status.code().is_none() && !errors.contains("panicked"),
-            "member {id} with {version:?}: {errors}"
-        );
+    pub(crate) fn kill(&mut self, id: usize) {
+        self.members.kill(id);
+        assert!(!self.members.log(id).contains("panicked"), "member {id} with {:?}", self.versions[&id]);
     }
 
-    /// What a member has printed, if it has exited with an error.
-    pub(crate) fn failure(&mut self, id: u64) -> Option<String> {
-        let status = self.members.get_mut(&id)?.0.try_wait().expect("it is a child")?;
-        assert!(status.code().is_some_and(|code| code != 0), "{status}");
-        let output = self.members.remove(&id)?.0.wait_with_output().expect("it has ended");
-        Some(String::from_utf8_lossy(&output.stderr).into_owned())
-    }
-
-    fn agreed_leader(&self) -> Option<u64> {
-        let named = self.members.keys().map(|id| self.client.status(*id, "leader"));
-        let named: BTreeSet<u64> = named.collect::<Option<_>>()?;
-        named.first().copied().filter(|leader| named.len() == 1 && self.members.contains_key(leader))
+    fn agreed_leader(&self) -> Option<usize> {
+        let running = self.members.running();
+        let named = running.iter().map(|id| self.client.status(*id, "leader"));
+        let named: BTreeSet<usize> = named.collect::<Option<_>>()?;
+        named.first().copied().filter(|leader| named.len() == 1 && running.contains(leader))
     }
 
     /// Waits until all members that run follow one of them.
-    pub(crate) fn leader(&self) -> u64 {
+    pub(crate) fn leader(&self) -> usize {
         wait_for("all members agree on a leader", || self.agreed_leader())
     }
 
     /// Repeats a request until a leader has done it.
     pub(crate) fn change(&self, request: &str, body: &str) {
-        wait_for(request, || self.members.keys().find_map(|id| self.client.ask(*id, request, body)));
+        wait_for(request, || {
+            self.members.running().iter().find_map(|id| self.client.ask(*id, request, body))
+        });
     }
 
     /// Runs `work` while clients write, and checks that each member then has every acknowledged write.
@@ -162,35 +147,19 @@ impl Cluster {
                 Writes { keys: all.keys, longest_pause: all.longest_pause.max(more.longest_pause) }
             })
         });
-        self.members.keys().for_each(|id| self.check(*id, &writes));
+        for id in self.members.running() {
+            self.check(id, &writes);
+        }
         writes
     }
 
     /// Waits until a member has these writes.
-    pub(crate) fn check(&self, id: u64, writes: &Writes) {
+    pub(crate) fn check(&self, id: usize, writes: &Writes) {
         wait_for(format!("member {id} has all acknowledged writes"), || {
             let map = self.client.ask(id, "GET /map", "")?;
             let found: BTreeSet<_> = map.lines().collect();
             writes.keys.iter().all(|key| found.contains(&*format!("{key}={key}"))).then_some(())
         });
-    }
-}
-
-impl Drop for Cluster {
-    fn drop(&mut self) {
-        for (id, (mut member, version)) in std::mem::take(&mut self.members) {
-            let status = self.client.ask(id, "GET /status", "");
-            let _ = member.kill();
-            if let Ok(output) = member.wait_with_output()
-                && thread::panicking()
-            {
-                println!(
-                    "member {id} with {version:?}: {status:?} {}",
-                    String::from_utf8_lossy(&output.stderr)
-                );
-            }
-        }
-        let _ = std::fs::remove_dir_all(&self.folder);
     }
 }
 
@@ -247,7 +216,7 @@ pub(crate) struct Writes {
 }
 
 /// Writes at one member after the other, and reads some writes at the next one.
-fn write(writer: u64, client: &Client, load: &Load) -> Writes {
+fn write(writer: usize, client: &Client, load: &Load) -> Writes {
     let (mut writes, mut last, mut at) = (Writes::default(), Instant::now(), writer);
     while !load.is_over.load(Ordering::Relaxed) {
         let key = format!("{writer}-{}", writes.keys.len());
@@ -261,7 +230,7 @@ fn write(writer: u64, client: &Client, load: &Load) -> Writes {
                 assert!(!matches!(read, Ok((404, _))), "member {at} has not seen the write of {key}");
             }
             writes.keys.push(key);
-            load.acknowledged[writer as usize - 1].fetch_add(1, Ordering::Relaxed);
+            load.acknowledged[writer - 1].fetch_add(1, Ordering::Relaxed);
         }
         thread::sleep(if written.is_some() { load.pause } else { PAUSE });
     }

@@ -2,19 +2,19 @@
 
 use std::io::{BufRead, BufReader};
 use std::os::unix::process::CommandExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 use raftring_testkit::{Need, example, own_host, skip, wait_for};
-
-use crate::cluster::new_folder;
 
 /// A process group, and its directory.
 struct Group(Child, PathBuf);
 
 impl Group {
     fn start(command: &mut Command, host: &str) -> Self {
-        let folder = new_folder(host);
+        let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("processes-{host}"));
+        let _ = std::fs::remove_dir_all(&folder);
+        std::fs::create_dir_all(&folder).expect("a directory");
         command.current_dir(&folder).env("TMPDIR", &folder).env("no_proxy", "*").process_group(0);
         Self(command.stdout(Stdio::piped()).spawn().expect("it starts"), folder)
     }

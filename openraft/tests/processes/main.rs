@@ -10,7 +10,7 @@ mod upgrade;
 
 use std::process::Command;
 
-use raftring_testkit::wait_for;
+use raftring_testkit::wait_until;
 
 use cluster::{ARGUMENTS, Cluster, Load, Version};
 
@@ -69,11 +69,14 @@ fn a_member_with_0_9_exits_when_its_disk_is_full() {
 fn fill_disk(version: Version) {
     Cluster::new(version).under_load(Load::light(), |cluster, load| {
         let full = cluster.leader() % 3 + 1;
-        let process = format!("--pid={}", cluster.members[&full].0.id());
+        let process = format!("--pid={}", cluster.members.process(full).id());
         let limited = Command::new("prlimit").args([&process, "--fsize=1"]).status();
         assert!(limited.expect("util-linux is installed").success());
-        let failure = wait_for("the member exits", || cluster.failure(full));
-        assert!(failure.contains("raft has ended") && failure.contains("the free space"), "{failure}");
+        assert!(cluster.members.wait(full).code().is_some_and(|code| code != 0));
+        wait_until("the log names the cause", || {
+            let log = cluster.members.log(full);
+            log.contains("raft has ended") && log.contains("the free space")
+        });
         load.wait_for_writes();
         cluster.start(full, version);
     });

@@ -18,14 +18,14 @@ const CLUSTERS_MAX: usize = 4;
 struct Random(u64);
 
 impl Random {
-    fn below(&mut self, end: u64) -> u64 {
+    fn below(&mut self, end: usize) -> usize {
         self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (self.0 >> 33) % end
+        (self.0 >> 33) as usize % end
     }
 }
 
 /// Starts a member, and waits until it has caught up.
-fn start(cluster: &mut Cluster, load: &Load, id: u64, version: Version) {
+fn start(cluster: &mut Cluster, load: &Load, id: usize, version: Version) {
     cluster.start(id, version);
     load.wait_for_writes();
     let applied = |id| cluster.client.status(id, "applied");
@@ -36,11 +36,11 @@ fn start(cluster: &mut Cluster, load: &Load, id: u64, version: Version) {
 }
 
 /// Replaces the logs of all members that run by snapshots. Returns how many entries these have at least.
-fn compact(cluster: &Cluster, load: &Load) -> u64 {
+fn compact(cluster: &Cluster, load: &Load) -> usize {
     load.wait_for_writes();
     let client = &cluster.client;
     let end = wait_for("a status", || client.status(cluster.leader(), "applied"));
-    for &id in cluster.members.keys() {
+    for id in cluster.members.running() {
         wait_for("the log is purged", || {
             if client.status(id, "snapshot")? < end {
                 client.ask(id, "POST /snapshot", "")?;
@@ -55,7 +55,7 @@ fn compact(cluster: &Cluster, load: &Load) -> u64 {
 fn upgrade(seed: u64) {
     println!("seed {seed} begins");
     let mut random = Random(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15));
-    let new = [V010, V010WithPreVotes][random.below(2) as usize];
+    let new = [V010, V010WithPreVotes][random.below(2)];
     let mut leaders = Vec::new();
     let mut cluster = Cluster::new(V09);
     let writes = cluster.under_load(Load::light(), |cluster, load| {
@@ -71,9 +71,9 @@ fn upgrade(seed: u64) {
         // A leader may be back before an election, or after it.
         let mut restart = |cluster: &mut Cluster, id, version| {
             cluster.kill(id);
-            thread::sleep(Duration::from_millis([0, 300, 2000][random.below(3) as usize]));
+            thread::sleep(Duration::from_millis([0, 300, 2000][random.below(3)]));
             start(cluster, load, id, version);
-            leaders.push(cluster.members[&cluster.leader()].1);
+            leaders.push(cluster.versions[&cluster.leader()]);
         };
         restart(cluster, second, new);
 

@@ -43,7 +43,6 @@ mod network;
 mod operation;
 mod partition;
 mod power;
-mod process;
 mod released;
 mod restarts;
 mod restored;

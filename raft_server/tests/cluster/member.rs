@@ -2,15 +2,14 @@
 
 use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
-use std::process::{Command, ExitStatus};
+use std::process::{Command, ExitStatus, Stdio};
 use std::sync::Arc;
 
-use raftring_testkit::{free_port, own_host, wait_for};
+use raftring_testkit::{Log, Process, free_port, own_host, wait_for};
 use rustix::process::Signal;
 
 use crate::certificates::Certificates;
 use crate::door::Door;
-use crate::process::LoggedProcess;
 use crate::seccomp::without_io_uring;
 
 /// Always free, because each member has its own address.
@@ -59,7 +58,9 @@ pub struct Member {
     /// A directory for its data, if that is not in the directory of its log.
     pub disk: Option<PathBuf>,
     folder: PathBuf,
-    process: Option<LoggedProcess>,
+    // The process dies before its log is printed.
+    process: Option<Process>,
+    log: Log,
 }
 
 impl Member {
@@ -88,6 +89,7 @@ impl Member {
             disk: None,
             folder: folder.to_owned(),
             process: None,
+            log: Log::new(folder.join(format!("{name}.log"))),
         }
     }
 
@@ -137,13 +139,9 @@ impl Member {
         self.disk.as_ref().unwrap_or(&self.folder).join(format!("{}.data", self.name))
     }
 
-    fn log_path(&self) -> PathBuf {
-        self.folder.join(format!("{}.log", self.name))
-    }
-
     /// Everything that the member has logged, over all restarts.
     pub fn log(&self) -> String {
-        String::from_utf8_lossy(&std::fs::read(self.log_path()).unwrap_or_default()).into_owned()
+        self.log.text()
     }
 
     // ---- life and death ------------------------------------------------------------------------
@@ -156,7 +154,11 @@ impl Member {
         if self.namespace.is_none() {
             wait_for(format_args!("the address of {}", self.name), || TcpListener::bind(self.peer).ok());
         }
-        let start = || LoggedProcess::start(&self.name, self.command(), &self.log_path());
+        let start = || {
+            Process::spawn(
+                self.command().stdin(Stdio::null()).stdout(self.log.open()).stderr(self.log.open()),
+            )
+        };
         self.process = Some(match self.io_uring_error {
             Some(errno) => without_io_uring(errno, start),
             None => start(),
@@ -209,11 +211,11 @@ impl Member {
     }
 
     pub fn is_running(&mut self) -> bool {
-        self.process.as_mut().is_some_and(|logged| logged.process.exit_status().is_none())
+        self.process.as_mut().is_some_and(|process| process.exit_status().is_none())
     }
 
     pub fn peak_memory_kib(&self) -> u64 {
-        self.process.as_ref().expect("it runs").peak_memory_kib()
+        self.process.as_ref().expect("it runs").figure("status", "VmHWM:")
     }
 
     /// SIGKILL, in the middle of whatever it does.
@@ -222,7 +224,7 @@ impl Member {
     }
 
     pub fn signal(&self, signal: Signal) {
-        self.process.as_ref().expect("it runs").process.signal(signal);
+        self.process.as_ref().expect("it runs").signal(signal);
     }
 
     /// SIGTERM: a graceful shutdown.
@@ -233,6 +235,6 @@ impl Member {
 
     /// Waits until the member exits by itself.
     pub fn wait(&mut self) -> ExitStatus {
-        self.process.take().expect("it runs").process.wait()
+        self.process.take().expect("it runs").wait()
     }
 }

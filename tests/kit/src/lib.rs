@@ -5,7 +5,11 @@
 
 mod address;
 mod claim;
+mod cluster;
+mod ctl;
+mod log;
 mod process;
+pub mod release;
 pub mod released_json;
 // The unit tests in the package of raftring include this file too, and a package cannot have files of another one.
 #[path = "../../common/skip.rs"]
@@ -14,6 +18,9 @@ mod wait;
 
 pub use address::{free_port, own_host};
 pub use claim::{Claim, take_turn};
-pub use process::{Process, example};
+pub use cluster::LocalCluster;
+pub use ctl::{Ctl, TOKEN};
+pub use log::Log;
+pub use process::{Process, example, todays_ctl};
 pub use skip::{Need, skip};
 pub use wait::{PATIENCE, eventually, wait_for, wait_until, wait_within};

@@ -6,7 +6,7 @@ use std::ops::{Deref, DerefMut};
 use std::path::PathBuf;
 use std::process::{Child, Command, ExitStatus};
 use std::sync::mpsc::{Receiver, channel};
-use std::{env, thread};
+use std::{env, fs, thread};
 
 use rustix::process::{Pid, Signal, kill_process};
 
@@ -15,9 +15,20 @@ use crate::wait::wait_for;
 /// Returns the path of an example that cargo has built together with this test.
 #[track_caller]
 pub fn example(name: &str) -> PathBuf {
+    built(&format!("examples/{name}"), "--examples")
+}
+
+/// Returns the path of the `raftring-ctl` that cargo has built together with this test.
+#[track_caller]
+pub fn todays_ctl() -> PathBuf {
+    built("raftring-ctl", "-p raftring-ctl")
+}
+
+#[track_caller]
+fn built(name: &str, cargo_flags: &str) -> PathBuf {
     let test = env::current_exe().expect("the path of this test");
-    let path = test.ancestors().nth(2).expect("the directory of the profile").join("examples").join(name);
-    assert!(path.exists(), "the example {name} is not built: run `cargo build --examples` first");
+    let path = test.ancestors().nth(2).expect("the directory of the profile").join(name);
+    assert!(path.exists(), "{name} is not built: run `cargo build {cargo_flags}` first");
     path
 }
 
@@ -68,6 +79,14 @@ impl Process {
         // It may have exited already.
         let _ = self.child.kill();
         let _ = self.child.wait();
+    }
+
+    /// Returns a number from one of its files in `/proc`, such as `VmHWM:` from `status`.
+    #[track_caller]
+    pub fn figure(&self, file: &str, name: &str) -> u64 {
+        let text = fs::read_to_string(format!("/proc/{}/{file}", self.child.id())).expect("it runs");
+        let rest = text.lines().find_map(|line| line.strip_prefix(name)).expect("a line");
+        rest.split_whitespace().next().and_then(|number| number.parse().ok()).expect("a number")
     }
 
     /// Returns `None` while it runs.

@@ -1,10 +1,9 @@
 //! Real builds of 03b039b and later releases, which have links, beside today's transport.
 
-use std::io::{BufRead, BufReader};
-use std::path::{Path, PathBuf};
+use std::fs;
+use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::{Arc, mpsc};
-use std::{env, fs};
 
 use bytes::Bytes;
 use raftring::raftpb::{Message, MessageType, Snapshot, SnapshotMetadata};
@@ -12,9 +11,11 @@ use raftring::{
     Cores, CoresConfig, FileSource, Group, MemberId, Priority, Responder, SendError, SnapshotFolder,
     StopOnDrop, StreamKind, Transport,
 };
-use raftring_testkit::{Need, PATIENCE, skip, wait_until};
+use raftring_testkit::release::{self, V0_6};
+use raftring_testkit::{LocalCluster, PATIENCE, own_host, wait_until};
 
 use super::echo::{self, GROUP, Receiver, reversed};
+use super::engine;
 use crate::common::{app, normalised};
 
 /// Today's transport, which checks what an [`echo`] sends back.
@@ -113,70 +114,83 @@ fn assert_echoed(sent: &[Message], received: &mpsc::Receiver<Message>) {
 
 #[test]
 #[ignore = "long"]
-fn a_member_of_0_4_0_is_upgraded_beside_todays() {
-    upgrade_from("a152860e");
+fn a_member_of_0_6_0_is_upgraded_beside_todays() {
+    upgrade_from(V0_6);
 }
 
+/// Goal: each message passes from today's `send_bytes` to the engine of the release, and from its `send_bytes` to today's engine.
 #[test]
 #[ignore = "long"]
-fn a_member_of_0_5_0_is_upgraded_beside_todays() {
-    upgrade_from("23462f7c");
+fn an_engine_of_0_6_0_exchanges_bytes_with_todays() {
+    let Some(program) = release::program("engine", V0_6) else { return };
+    for (id, peer) in [(1, 2), (2, 1)] {
+        let (transport, received) = engine::start(id).expect("it starts");
+        let mut cluster = LocalCluster::new(own_host());
+        launch_peer(&mut cluster, &program, &transport, peer);
+        for priority in [Priority::Urgent, Priority::Bulk] {
+            assert_eq!(transport.until_linked(peer, priority.into()).wait(PATIENCE), Ok(()));
+            // Small messages are copied into a frame, and large ones are not.
+            let sent = [0, 1, 20, 2_048, 70_000, 1 << 20]
+                .map(|size| Bytes::from_iter((0..size).map(|at| (at % 251) as u8)));
+            for bytes in &sent {
+                assert_eq!(transport.send_bytes(peer, priority, bytes.clone()), Ok(()));
+            }
+            for bytes in sent {
+                let size = bytes.len();
+                let echoed = received.recv_timeout(PATIENCE).expect("it comes back");
+                assert!(echoed == (MemberId(peer), priority, bytes), "{priority:?}, {size} bytes");
+            }
+        }
+    }
 }
 
 /// `tests/run.sh old_upgrades` runs these tests, and CI does not.
-mod before_0_4 {
+mod before_0_6 {
+    use raftring_testkit::release::{V0_2, V0_3, V0_4, V0_5};
+
     use super::upgrade_from;
 
     #[test]
     #[ignore = "long"]
-    fn a_member_of_03b039b_is_upgraded_beside_todays() {
-        upgrade_from("03b039b");
+    fn a_member_of_each_release_is_upgraded_beside_todays() {
+        for commit in [V0_2, V0_3, V0_4, V0_5] {
+            println!("upgrade from {commit}");
+            upgrade_from(commit);
+        }
     }
+}
 
-    #[test]
-    #[ignore = "long"]
-    fn a_member_of_0_3_0_is_upgraded_beside_todays() {
-        upgrade_from("bc0ce962");
-    }
+fn url_of(transport: &Transport) -> String {
+    format!("http://{}", transport.local_addrs()[0])
+}
+
+/// Starts the program of [`echo`] or of [`engine`] as member 0 of `cluster`, and adds it to `transport` with the id `peer`.
+fn launch_peer(cluster: &mut LocalCluster, program: &Path, transport: &Transport, peer: u64) {
+    let mut command = Command::new(program);
+    command
+        .args([peer.to_string(), transport.id().0.to_string(), url_of(transport)])
+        .arg(cluster.directory(0));
+    let lines = cluster.spawn(0, command.stdin(Stdio::piped()).stdout(Stdio::piped())).take_lines();
+    transport.add_peer(peer, [lines.recv().expect("its URL")]).expect("a valid peer");
 }
 
 /// Goal: appends, other messages, groups, requests and snapshots pass in both directions between the release and today's
 /// transport, and again once that member is upgraded. Either release has the lower id once.
 fn upgrade_from(commit: &str) {
-    let programs = env::var_os("RAFTRING_RELEASED_PROGRAMS").map(PathBuf::from);
-    let program = programs.map(|programs| programs.join(format!("released_echo_{commit}")));
-    let Some(program) = program.filter(|program| program.exists()) else {
-        return skip(
-            Need::Release,
-            format!("no program of {commit}; `tests/run.sh upgrades old_upgrades` builds it"),
-        );
-    };
+    let Some(program) = release::program("echo", commit) else { return };
     for (id, peer) in [(1, 2), (2, 1)] {
-        let directory =
-            env::temp_dir().join(format!("raftring-upgrade-{}-{commit}-{id}", std::process::id()));
-        let checker = Checker::start(id, peer, &directory.join("checker"));
-        let url = format!("http://{}", checker.transport.local_addrs()[0]);
-        let mut command = Command::new(&program);
-        command.args([&peer.to_string(), &id.to_string(), &url]).arg(directory.join("echo"));
-        let mut released = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("it starts");
-        let mut printed = BufReader::new(released.stdout.take().expect("a pipe")).lines();
-        checker
-            .transport
-            .add_peer(peer, [printed.next().expect("its URL").expect("text")])
-            .expect("a valid peer");
+        let mut cluster = LocalCluster::new(own_host());
+        let checker = Checker::start(id, peer, &cluster.path("checker"));
+        launch_peer(&mut cluster, &program, &checker.transport, peer);
         checker.exchange(10);
 
-        released.kill().and_then(|()| released.wait()).expect("it is killed");
+        cluster.kill(0);
         wait_until("the links are lost", || {
             StreamKind::ALL.iter().all(|&kind| !checker.transport.has_link(peer, kind))
         });
-        let upgraded = echo::start(peer, id, &url, &directory.join("echo")).expect("it starts");
-        checker
-            .transport
-            .update_peer(peer, [format!("http://{}", upgraded.local_addrs()[0])])
-            .expect("a valid URL");
+        let upgraded =
+            echo::start(peer, id, &url_of(&checker.transport), &cluster.directory(0)).expect("it starts");
+        checker.transport.update_peer(peer, [url_of(&upgraded)]).expect("a valid URL");
         checker.exchange(20);
-        drop((upgraded, checker));
-        fs::remove_dir_all(directory).expect("it is there");
     }
 }

@@ -1,28 +1,15 @@
 //! Members of earlier releases, which answer only `GET /member`, and their files.
 
-use std::env;
 use std::io::{BufRead, BufReader};
-use std::path::PathBuf;
 use std::process::Stdio;
 
-use raftring_testkit::{Need, Process, skip, wait_for};
+use raftring_testkit::release::{V0_6, program};
+use raftring_testkit::{Process, wait_for};
 
 use crate::fixtures::Site;
 
-fn program(commit: &str) -> Option<PathBuf> {
-    let programs = env::var_os("RAFTRING_RELEASED_PROGRAMS").map(PathBuf::from);
-    let found = programs.map(|it| it.join(format!("released_member_{commit}"))).filter(|old| old.exists());
-    if found.is_none() {
-        skip(
-            Need::Release,
-            format!("no program of {commit}; `tests/run.sh upgrades old_upgrades` builds it"),
-        );
-    }
-    found
-}
-
 fn list_compare_and_recover_a_directory(commit: &str) {
-    let Some(old) = program(commit) else { return };
+    let Some(old) = program("member", commit) else { return };
     let site = Site::new();
     let mut command = site.program(&old);
     command.args(["word", "data", &site.url(0), &site.url(0)]).stdin(Stdio::piped()).stdout(Stdio::piped());
@@ -40,30 +27,33 @@ fn list_compare_and_recover_a_directory(commit: &str) {
 
 #[test]
 #[ignore = "long"]
-fn the_directory_of_each_release_is_listed_compared_and_recovered() {
-    ["a152860e", "23462f7c"].into_iter().for_each(list_compare_and_recover_a_directory);
+fn the_directory_of_0_6_0_is_listed_compared_and_recovered() {
+    list_compare_and_recover_a_directory(V0_6);
 }
 
 /// `tests/run.sh old_upgrades` runs these tests, and CI does not.
-mod before_0_4 {
+mod before_0_6 {
     use std::process::Stdio;
 
+    use raftring_testkit::release::{V0_2, V0_3, V0_4, V0_5, program};
     use raftring_testkit::{Process, wait_for};
     use serde_json::{Value, json};
 
-    use super::{list_compare_and_recover_a_directory, program};
+    use super::list_compare_and_recover_a_directory;
     use crate::fixtures::{Site, has};
 
     #[test]
     #[ignore = "long"]
     fn the_directory_of_each_release_is_listed_compared_and_recovered() {
-        ["03b039b", "bc0ce962"].into_iter().for_each(list_compare_and_recover_a_directory);
+        for commit in [V0_2, V0_3, V0_4, V0_5] {
+            list_compare_and_recover_a_directory(commit);
+        }
     }
 
     #[test]
     #[ignore = "long"]
     fn members_of_0_3_0_are_shown_and_one_upgraded_member_takes_commands() {
-        let Some(old) = program("bc0ce962") else { return };
+        let Some(old) = program("member", V0_3) else { return };
         let site = Site::new();
         let urls = [0, 1, 2].map(|at| site.url(at));
         let start = |at: usize| {

@@ -1,18 +1,14 @@
 //! Processes of the service, and a client.
 
 use std::io::{self, Read, Write};
-use std::net::TcpStream;
-use std::path::PathBuf;
+use std::net::{Ipv4Addr, TcpStream};
+use std::ops::{Deref, DerefMut};
 use std::process::Command;
-use std::{fs, thread};
 
-use raftring_testkit::{PATIENCE, Process, own_host, wait_for};
-use rustix::process::Signal;
+use raftring_testkit::{LocalCluster, PATIENCE, TOKEN, own_host, wait_for};
 use serde_json::Value;
-use tempfile::TempDir;
 
 pub(crate) const PROGRAM: &str = env!("CARGO_BIN_EXE_raftring-service");
-pub(crate) const TOKEN: &str = "the-token-of-the-tests";
 
 #[derive(Debug)]
 pub(crate) struct Response {
@@ -49,15 +45,11 @@ pub(crate) fn send(mut socket: TcpStream, request: &str, token: &str, body: &str
     Ok(Response { status, body: bytes.split_off(end + 4) })
 }
 
-/// A loopback address for one cluster, so that no port is ever in use.
-#[derive(Clone)]
-pub(crate) struct Host(pub(crate) String);
+/// A client of the members on this address.
+#[derive(Clone, Copy)]
+pub(crate) struct Host(pub(crate) Ipv4Addr);
 
 impl Host {
-    pub(crate) fn new() -> Self {
-        Self(own_host().to_string())
-    }
-
     pub(crate) fn connect(&self, at: usize) -> io::Result<TcpStream> {
         TcpStream::connect(format!("{}:808{at}", self.0))
     }
@@ -109,28 +101,23 @@ impl Host {
 
 /// Members 0, 1 and 2 are the initial ones.
 pub(crate) struct Cluster {
+    local: LocalCluster,
     pub(crate) host: Host,
     pub(crate) scheme: &'static str,
     /// Variables for the members that start from now on.
     pub(crate) environment: Vec<(&'static str, String)>,
     /// Shell commands that set their limits, such as `ulimit -n 1024`.
     pub(crate) limits: &'static str,
-    pub(crate) processes: [Option<Process>; 4],
-    pub(crate) root: TempDir,
 }
 
 impl Cluster {
     pub(crate) fn new() -> Self {
+        Self::at(own_host())
+    }
+
+    pub(crate) fn at(host: Ipv4Addr) -> Self {
         let environment = vec![("KV_ADMIN_TOKEN", TOKEN.to_owned())];
-        let root = TempDir::new().expect("a directory");
-        Self {
-            host: Host::new(),
-            scheme: "http",
-            environment,
-            limits: ":",
-            processes: Default::default(),
-            root,
-        }
+        Self { local: LocalCluster::new(host), host: Host(host), scheme: "http", environment, limits: ":" }
     }
 
     /// Member 0 lists no other.
@@ -146,24 +133,15 @@ impl Cluster {
     }
 
     pub(crate) fn url(&self, at: usize) -> String {
-        format!("{}://{}:238{at}", self.scheme, self.host.0)
-    }
-
-    pub(crate) fn dir(&self, at: usize) -> PathBuf {
-        self.root.path().join(at.to_string())
-    }
-
-    pub(crate) fn log(&self, at: usize) -> String {
-        fs::read_to_string(self.dir(at).with_extension("log")).unwrap_or_default()
+        self.local.url(at).replacen("http", self.scheme, 1)
     }
 
     pub(crate) fn command(&self, at: usize) -> Command {
-        let log = fs::File::options().create(true).append(true).open(self.dir(at).with_extension("log"));
         let mut command = Command::new("/bin/sh");
         command.args(["-ec", &format!(r#"{}; exec "$0" "$@""#, self.limits), PROGRAM]);
-        (command.env_clear().stderr(log.expect("a log")))
+        (command.env_clear().stderr(self.open_log(at)))
             .env("KV_CLUSTER", "kv")
-            .env("KV_DIR", self.dir(at))
+            .env("KV_DIR", self.directory(at))
             .env("KV_URL", self.url(at))
             .env("KV_MEMBERS", [0, 1, 2].map(|at| self.url(at)).join(","))
             .env("KV_CLIENT_LISTEN", format!("{}:808{at}", self.host.0))
@@ -174,31 +152,21 @@ impl Cluster {
     }
 
     pub(crate) fn spawn(&mut self, at: usize) {
-        self.processes[at] = Some(Process::spawn(&mut self.command(at)));
+        let mut command = self.command(at);
+        self.local.spawn(at, &mut command);
     }
 
     /// Starts members, and waits until they are ready.
     pub(crate) fn start(&mut self, members: &[usize]) {
-        members.iter().for_each(|&at| self.spawn(at));
+        for &at in members {
+            self.spawn(at);
+        }
         for &at in members {
             wait_for("readiness", || {
-                assert_eq!(self.process(at).exit_status(), None, "member {at} has exited");
+                self.assert_runs(at);
                 self.host.try_admin(at, "GET /readyz", "").ok().filter(|it| it.status == 200)
             });
         }
-    }
-
-    pub(crate) fn process(&mut self, at: usize) -> &mut Process {
-        self.processes[at].as_mut().expect("it was started")
-    }
-
-    pub(crate) fn stop(&mut self, at: usize) {
-        self.process(at).signal(Signal::TERM);
-        assert!(self.process(at).wait().success());
-    }
-
-    pub(crate) fn kill(&mut self, at: usize) {
-        self.processes[at] = None;
     }
 
     pub(crate) fn status(&self, at: usize) -> Value {
@@ -219,10 +187,16 @@ impl Cluster {
     }
 }
 
-impl Drop for Cluster {
-    fn drop(&mut self) {
-        for at in (0..4).filter(|_| thread::panicking()) {
-            eprintln!("-- member {at}\n{}", self.log(at));
-        }
+impl Deref for Cluster {
+    type Target = LocalCluster;
+
+    fn deref(&self) -> &LocalCluster {
+        &self.local
+    }
+}
+
+impl DerefMut for Cluster {
+    fn deref_mut(&mut self) -> &mut LocalCluster {
+        &mut self.local
     }
 }

@@ -32,7 +32,7 @@ fn a_kill_while_the_database_is_created_does_no_harm() {
         let variables = service.get_envs().filter_map(|(name, value)| Some((name, value?)));
         let mut killed = Process::spawn(strace(nth).arg(PROGRAM).envs(variables).stderr(Stdio::null()));
         assert!(!killed.wait().success());
-        assert!(fs::read_dir(cluster.dir(0)).expect("it has begun").count() > 0);
+        assert!(fs::read_dir(cluster.directory(0)).expect("it has begun").count() > 0);
         cluster.start(&[0]);
         cluster.host.call(0, "PUT /kv/a", "").ok();
     }
@@ -45,7 +45,7 @@ fn a_power_cut_after_the_database_has_grown_loses_no_write() {
     }
     let mut cluster = Cluster::of_one();
     cluster.start(&[0]);
-    let (path, id) = (cluster.dir(0).join("kv.redb"), cluster.process(0).id());
+    let (path, id) = (cluster.directory(0).join("kv.redb"), cluster.process(0).id());
     let bytes = || fs::metadata(&path).expect("the database").len();
     let durable_bytes = bytes();
     let mut tracer =
@@ -59,7 +59,7 @@ fn a_power_cut_after_the_database_has_grown_loses_no_write() {
         cluster.host.try_call(0, &format!("PUT /kv/{key}"), key).is_ok_and(|response| response.status == 200)
     };
     let keys: Vec<_> = (0..1_000).map(|key| key.to_string()).take_while(is_acknowledged).collect();
-    assert!(!cluster.process(0).wait().success());
+    assert!(!cluster.wait(0).success());
     assert!(!keys.is_empty() && bytes() > durable_bytes, "the file has not grown before its fsync");
     // ext4 and XFS may write the blocks that were overwritten, such as the header, before they commit the new size.
     File::options().write(true).open(&path).and_then(|file| file.set_len(durable_bytes)).expect("it is ours");

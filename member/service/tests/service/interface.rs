@@ -6,10 +6,10 @@ use std::os::unix::fs::MetadataExt;
 use std::process::{Command, Stdio};
 use std::{fs, thread};
 
-use raftring_testkit::{Need, Process, skip, wait_for};
+use raftring_testkit::{Need, Process, TOKEN, own_host, skip, wait_for};
 use rustix::process::Signal;
 
-use crate::cluster::{Cluster, Host, PROGRAM, TOKEN, send};
+use crate::cluster::{Cluster, Host, PROGRAM, send};
 
 fn alone() -> Cluster {
     let mut cluster = Cluster::of_one();
@@ -128,7 +128,7 @@ fn stalled_clients_are_limited_and_dropped_and_probes_still_work() {
 fn a_member_that_waits_for_the_others_has_probes_and_metrics_and_can_be_stopped() {
     let mut cluster = Cluster::new();
     cluster.spawn(0);
-    let (host, missing) = (cluster.host.clone(), cluster.url(1));
+    let (host, missing) = (cluster.host, cluster.url(1));
     let ready = wait_for("the reason", || {
         host.try_admin(0, "GET /readyz", "").ok().filter(|response| response.text().contains(&missing))
     });
@@ -174,7 +174,7 @@ fn an_invalid_setting_is_named_and_prevents_a_restart() {
 #[test]
 fn lines_have_priorities_only_in_the_journal() {
     let cluster = Cluster::new();
-    let path = cluster.root.path().join("journal");
+    let path = cluster.path("journal");
     let journal = fs::File::create(&path).expect("a file");
     let metadata = journal.metadata().expect("it is open");
     let mut command = cluster.command(0);
@@ -236,9 +236,13 @@ fn the_commands_that_run_sh_prints_work() {
     if Command::new("curl").arg("--version").output().is_err() {
         return skip(Need::Curl, "no curl");
     }
-    let (host, dir) = (Host::new(), tempfile::tempdir().expect("a directory"));
+    let (host, dir) = (Host(own_host()), tempfile::tempdir().expect("a directory"));
     let mut script = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/run.sh"));
-    script.arg(dir.path()).env("KV_PROGRAM", PROGRAM).env("KV_HOST", &host.0).env("KV_TIMEOUT_MS", "60000");
+    script
+        .arg(dir.path())
+        .env("KV_PROGRAM", PROGRAM)
+        .env("KV_HOST", host.0.to_string())
+        .env("KV_TIMEOUT_MS", "60000");
     let mut script = Process::spawn(script.stdout(Stdio::piped()));
     let lines = BufReader::new(script.stdout.take().expect("a pipe")).lines().map_while(Result::ok);
     let commands = lines.take_while(|line| !line.starts_with("Ctrl-C")).filter(|line| line.starts_with("  "));

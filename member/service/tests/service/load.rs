@@ -27,7 +27,7 @@ impl Load {
     pub(crate) fn start(host: &Host) -> Self {
         let shared = Arc::new(Shared::default());
         let spawn = |writer| {
-            let (shared, host) = (Arc::clone(&shared), host.clone());
+            let (shared, host) = (Arc::clone(&shared), *host);
             thread::spawn(move || write(&shared, &host, writer))
         };
         let writers = (0..WRITERS).map(spawn).collect();

@@ -90,13 +90,13 @@ fn a_voter_that_drains_does_not_count_and_its_peer_is_not_removed() {
 #[test]
 fn the_database_is_not_touched_while_the_directory_is_locked() {
     let mut cluster = Cluster::of_one();
-    let directory = fs::create_dir(cluster.dir(0)).and_then(|()| fs::File::open(cluster.dir(0)));
+    let directory = fs::create_dir(cluster.directory(0)).and_then(|()| fs::File::open(cluster.directory(0)));
     let directory = directory.expect("a directory");
     flock(&directory, FlockOperation::LockExclusive).expect("a lock");
     cluster.spawn(0);
-    assert!(!cluster.process(0).wait().success());
+    assert!(!cluster.wait(0).success());
     assert!(cluster.log(0).contains("the directory is in use"), "{}", cluster.log(0));
-    assert_eq!(fs::read_dir(cluster.dir(0)).expect("a directory").count(), 0);
+    assert_eq!(fs::read_dir(cluster.directory(0)).expect("a directory").count(), 0);
 }
 
 #[test]
@@ -107,7 +107,7 @@ fn a_member_whose_client_port_is_taken_exits_before_it_joins() {
     command.env("KV_CLIENT_LISTEN", taken.local_addr().expect("an address").to_string());
     assert_eq!(Process::spawn(&mut command).wait().code(), Some(1));
     assert!(cluster.log(0).contains("or correct KV_CLIENT_LISTEN"), "{}", cluster.log(0));
-    assert!(!cluster.dir(0).exists());
+    assert!(!cluster.directory(0).exists());
 }
 
 #[test]
@@ -119,7 +119,7 @@ fn a_stop_answers_watches_and_waits_for_open_connections() {
     wait_for("the port to close", || cluster.host.connect(0).err());
     assert_eq!(send(watch, "GET /watch?after=0", "", "").expect("a response").ok()["records"], json!([]));
     send(write, "PUT /kv/a", "", "").expect("a response").ok();
-    assert!(cluster.process(0).wait().success());
+    assert!(cluster.wait(0).success());
 }
 
 #[test]
@@ -143,7 +143,7 @@ fn a_backup_under_writes_starts_a_new_cluster_and_a_damaged_one_does_not() {
 
     let mut new = Cluster::new();
     let restore = |new: &Cluster, bytes: &[u8]| {
-        let path = new.root.path().join("backup");
+        let path = new.path("backup");
         let file = fs::write(&path, bytes).and_then(|()| fs::File::open(&path)).expect("a file");
         new.command(1).arg("restore").stdin(file).status().expect("it starts").success()
     };
@@ -153,7 +153,7 @@ fn a_backup_under_writes_starts_a_new_cluster_and_a_damaged_one_does_not() {
         assert!(!restore(&new, damaged), "{} bytes", damaged.len());
     }
     new.spawn(1);
-    assert!(!new.process(1).wait().success() && new.log(1).contains("restore again"), "{}", new.log(1));
+    assert!(!new.wait(1).success() && new.log(1).contains("restore again"), "{}", new.log(1));
     assert!(restore(&new, whole));
     assert!(!restore(&new, whole), "the directory is not empty");
     new.start(&[0, 1, 2]);
@@ -189,7 +189,7 @@ fn a_lease_outlasts_an_outage_and_then_expires() {
         let granted = Instant::now();
         let lease = &cluster.host.call(0, "POST /leases?ttl_seconds=3", "").ok()["lease"];
         let put = cluster.host.call(1, &format!("PUT /kv/lock?lease={lease}"), "");
-        (0..3).for_each(|at| cluster.kill(at));
+        cluster.kill_all();
         (granted.elapsed() < TTL).then(|| put.ok()["revision"].as_u64().expect("a revision"))
     });
     // The election must be much shorter than the TTL, or the test would pass without a grace period.
@@ -209,7 +209,7 @@ fn watches_and_leases_continue_at_a_member_that_receives_a_snapshot() {
     let mut cluster = Cluster::new();
     cluster.environment.push(("KV_LOG_BYTES", "4096".to_owned()));
     let mut cluster = cluster.started();
-    let host = cluster.host.clone();
+    let host = cluster.host;
     let lease = &host.call(0, "POST /leases?ttl_seconds=3600", "").ok()["lease"];
     host.call(0, "PUT /kv/deleted", "").ok();
     assert_eq!(host.watch(2, 0, 1)[0]["key"], "deleted");
@@ -247,7 +247,7 @@ fn watches_and_leases_continue_at_a_member_that_receives_a_snapshot() {
 #[test]
 fn members_are_added_and_removed_and_a_replica_reads_without_a_majority() {
     let mut cluster = Cluster::new().started();
-    let host = cluster.host.clone();
+    let host = cluster.host;
     host.call(0, "PUT /kv/a", "1").ok();
     cluster.start(&[3]);
     assert_eq!(cluster.status(3)["voters"], json!([0, 1, 2, 3].map(|at| cluster.url(at))));
@@ -255,17 +255,19 @@ fn members_are_added_and_removed_and_a_replica_reads_without_a_majority() {
     assert_eq!(cluster.leader(0), 3);
     host.admin(0, &format!("POST /admin/remove?url={}", cluster.url(3))).ok();
     // The status 0 keeps a supervisor from restarting it, also after a reboot.
-    assert!(cluster.process(3).wait().success() && cluster.log(3).contains("was removed"));
+    assert!(cluster.wait(3).success() && cluster.log(3).contains("was removed"));
     cluster.spawn(3);
-    assert!(cluster.process(3).wait().success());
+    assert!(cluster.wait(3).success());
     assert_eq!(host.admin(0, "POST /admin/remove?url=nonsense").status, 400);
 
-    fs::remove_dir_all(cluster.dir(3)).expect("it is ours");
+    cluster.lose_disk(3);
     cluster.environment.push(("KV_VOTES", "false".to_owned()));
     cluster.start(&[3]);
     assert_eq!(cluster.status(3)["replicas"], json!([cluster.url(3)]));
     host.call(3, "PUT /kv/a", "2").ok();
-    (0..3).for_each(|at| cluster.kill(at));
+    for at in 0..3 {
+        cluster.kill(at);
+    }
     assert_eq!(host.call(3, "GET /kv/a?stale=true", "").ok()["value"], "2");
     cluster.environment.push(("KV_TIMEOUT_MS", "100".to_owned()));
     cluster.stop(3);
@@ -281,10 +283,9 @@ fn a_cluster_is_recovered_from_one_directory() {
     cluster.host.call(1, "PUT /kv/a", "1").ok();
     cluster.stop(1);
     for at in [0, 2] {
-        cluster.kill(at);
-        fs::remove_dir_all(cluster.dir(at)).expect("it is ours");
+        cluster.lose_disk(at);
     }
-    let _ = raftring_member::recover(cluster.dir(1), &cluster.url(1)).expect("it has data");
+    let _ = raftring_member::recover(cluster.directory(1), &cluster.url(1)).expect("it has data");
     cluster.start(&[1]);
     cluster.start(&[0, 2]);
     assert_eq!(cluster.host.call(2, "GET /kv/a", "").ok()["value"], "1");
@@ -299,14 +300,15 @@ fn add_certificates(cluster: &mut Cluster) {
     authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     authority.distinguished_name.push(DnType::CommonName, "authority");
     let (authority, key) = (CertifiedIssuer::self_signed(authority, key()).expect("an authority"), key());
-    let hosts = CertificateParams::new([cluster.host.0.clone(), "127.0.0.1".to_owned()]).expect("addresses");
+    let hosts =
+        CertificateParams::new([cluster.host.0.to_string(), "127.0.0.1".to_owned()]).expect("addresses");
     let certificate = hosts.signed_by(&key, &authority).expect("a certificate");
     for (name, text) in
         [("tls.crt", certificate.pem()), ("tls.key", key.serialize_pem()), ("ca.crt", authority.pem())]
     {
-        fs::write(cluster.root.path().join(name), text).expect("a file");
+        fs::write(cluster.path(name), text).expect("a file");
     }
-    cluster.environment.push(("KV_TLS_DIR", cluster.root.path().display().to_string()));
+    cluster.environment.push(("KV_TLS_DIR", cluster.root().display().to_string()));
 }
 
 #[test]

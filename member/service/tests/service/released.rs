@@ -12,7 +12,7 @@ use redb::backends::InMemoryBackend;
 use redb::{Builder, Database, DatabaseError};
 use serde_json::Value;
 
-use crate::cluster::{Cluster, Host};
+use crate::cluster::Cluster;
 
 // These are the public items of `raftring-redb` 0.4.0, with which the service opens its database.
 const _: fn(&Builder, &Path) -> Result<Database, DatabaseError> = raftring_redb::open;
@@ -42,12 +42,10 @@ fn change(record: &Value) -> Change<'_> {
     (record["key"].as_str().expect("a key"), record["value"].as_str(), record["lease"].as_u64())
 }
 
-fn unpack(host: Host) -> Cluster {
-    let mut cluster = Cluster::new();
-    cluster.host = host;
+fn unpack(mut cluster: Cluster) -> Cluster {
     cluster.environment.push(("KV_MEMBERS", cluster.url(0)));
     let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released/0.3.0.tar.gz");
-    let status = Command::new("tar").args(["-xzf", archive]).current_dir(&cluster.root).status();
+    let status = Command::new("tar").args(["-xzf", archive]).current_dir(cluster.root()).status();
     assert!(status.expect("tar is installed").success());
     cluster
 }
@@ -74,14 +72,14 @@ fn check(mut cluster: Cluster) {
 
 #[test]
 fn the_data_directory_of_0_3_0_opens_whole() {
-    check(unpack(Host("127.0.59.5".to_owned())));
+    check(unpack(Cluster::at([127, 0, 59, 5].into())));
 }
 
 #[test]
 fn the_backup_of_0_3_0_is_restored() {
-    let cluster = unpack(Host::new());
-    std::fs::remove_dir_all(cluster.dir(0)).expect("the data directory");
-    let backup = File::open(cluster.root.path().join("backup")).expect("a file");
+    let mut cluster = unpack(Cluster::new());
+    cluster.lose_disk(0);
+    let backup = File::open(cluster.path("backup")).expect("a file");
     assert!(cluster.command(0).arg("restore").stdin(backup).status().expect("it starts").success());
     check(cluster);
 }

@@ -2,15 +2,14 @@
 
 use std::fs;
 use std::io::{Read, Write};
-use std::net::{Shutdown, TcpStream};
+use std::net::{Ipv4Addr, Shutdown, TcpStream};
+use std::ops::{Deref, DerefMut};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use raftring_testkit::{Need, PATIENCE, Process, own_host, skip, wait_until};
-use tempfile::TempDir;
+use raftring_testkit::{Ctl, LocalCluster, Need, PATIENCE, TOKEN, own_host, skip, todays_ctl, wait_until};
 
 pub(crate) const PROGRAM: &str = env!("CARGO_BIN_EXE_raftring-redis");
-const TOKEN: &str = "the-token-of-the-tests";
 
 pub(crate) fn has_redis_tools() -> bool {
     let is_installed = Command::new("redis-cli").arg("--version").output().is_ok();
@@ -20,18 +19,18 @@ pub(crate) fn has_redis_tools() -> bool {
     is_installed
 }
 
-pub(crate) fn ctl_program() -> PathBuf {
-    let path = Path::new(PROGRAM).with_file_name("raftring-ctl");
-    assert!(path.exists(), "raftring-ctl is not built: run `cargo build -p raftring-ctl` first");
-    path
-}
-
 /// Returns the output of a command that must succeed.
 #[track_caller]
 fn output_of(command: &mut Command) -> String {
     let output = command.output().expect("it starts");
     assert!(output.status.success(), "{command:?}: {output:?}");
     String::from_utf8(output.stdout).expect("text")
+}
+
+/// Runs `redis-cli` or `redis-benchmark` at a member of the cluster on this host.
+#[track_caller]
+pub(crate) fn redis_tool(program: &str, host: Ipv4Addr, at: usize, arguments: &str) -> String {
+    output_of(Command::new(program).args(format!("-h {host} -p 638{at} {arguments}").split(' ')))
 }
 
 /// The files in a directory and below it.
@@ -45,30 +44,22 @@ fn encode(request: &str) -> String {
     format!("*{}\r\n{}", words.len(), words.concat())
 }
 
-/// The addresses and directories of a cluster. Members are numbered from 0.
 pub(crate) struct Cluster {
-    host: String,
+    local: LocalCluster,
     initial_members: usize,
     pub(crate) shards: u16,
-    root: TempDir,
 }
 
 impl Cluster {
     pub(crate) fn new(initial_members: usize, shards: u16) -> Self {
-        Self {
-            host: own_host().to_string(),
-            initial_members,
-            shards,
-            root: TempDir::new().expect("a directory"),
-        }
+        Self { local: LocalCluster::new(own_host()), initial_members, shards }
     }
 
-    pub(crate) fn url(&self, at: usize) -> String {
-        format!("http://{}:238{at}", self.host)
-    }
-
-    pub(crate) fn path(&self, name: &str) -> PathBuf {
-        self.root.path().join(name)
+    /// Returns a cluster of one member, which serves clients.
+    pub(crate) fn of_one(shards: u16) -> Self {
+        let mut cluster = Self::new(1, shards);
+        cluster.start(&[0]);
+        cluster
     }
 
     /// The size of the files of a member's database.
@@ -85,10 +76,10 @@ impl Cluster {
         let mut command = Command::new(program);
         command
             .env("KV_CLUSTER", "redis")
-            .env("KV_DIR", self.path(&at.to_string()))
+            .env("KV_DIR", self.directory(at))
             .env("KV_URL", self.url(at))
             .env("KV_MEMBERS", members.join(","))
-            .env("KV_CLIENT_LISTEN", format!("{}:638{at}", self.host))
+            .env("KV_CLIENT_LISTEN", format!("{}:638{at}", self.host()))
             .env("KV_SHARDS", self.shards.to_string())
             .env("KV_TIMEOUT_MS", PATIENCE.as_millis().to_string())
             .env("RAFTRING_TOKEN", TOKEN);
@@ -96,22 +87,27 @@ impl Cluster {
     }
 
     /// Returns when these members serve clients.
-    pub(crate) fn start<const N: usize>(&self, members: [usize; N]) -> [Process; N] {
-        self.start_program(Path::new(PROGRAM), members)
+    pub(crate) fn start(&mut self, members: &[usize]) {
+        self.start_program(Path::new(PROGRAM), members);
     }
 
     /// Like `start`, with the build of any release.
-    pub(crate) fn start_program<const N: usize>(&self, program: &Path, members: [usize; N]) -> [Process; N] {
-        let processes = members.map(|at| Process::spawn(&mut self.command_of(program, at)));
-        for at in members {
-            wait_until("the client port", || self.connect(at).is_some());
+    pub(crate) fn start_program(&mut self, program: &Path, members: &[usize]) {
+        for &at in members {
+            let mut command = self.command_of(program, at);
+            self.spawn(at, &mut command);
+        }
+        for &at in members {
+            wait_until("the client port", || {
+                self.assert_runs(at);
+                self.connect(at).is_some()
+            });
             assert_eq!(self.exchange(at, "PING;"), "+PONG\r\n");
         }
-        processes
     }
 
     pub(crate) fn connect(&self, at: usize) -> Option<TcpStream> {
-        let socket = TcpStream::connect(format!("{}:638{at}", self.host)).ok()?;
+        let socket = TcpStream::connect(format!("{}:638{at}", self.host())).ok()?;
         socket.set_read_timeout(Some(PATIENCE)).expect("a timeout");
         Some(socket)
     }
@@ -131,23 +127,23 @@ impl Cluster {
         replies
     }
 
-    /// Runs `redis-cli` or `redis-benchmark`.
-    #[track_caller]
-    pub(crate) fn redis(&self, program: &str, at: usize, arguments: &str) -> String {
-        let address = ["-h", &self.host, "-p", &format!("638{at}")];
-        output_of(Command::new(program).args(address).args(arguments.split(' ')))
-    }
-
+    /// Runs today's `raftring-ctl` once. The command must succeed.
     #[track_caller]
     pub(crate) fn ctl(&self, arguments: &str) -> String {
-        output_of(&mut self.ctl_command(&ctl_program(), 0, arguments))
+        output_of(&mut Ctl::new(&todays_ctl(), self, 0).command(&Vec::from_iter(arguments.split(' '))))
     }
+}
 
-    /// The `raftring-ctl` of any release, with this member as its endpoint.
-    pub(crate) fn ctl_command(&self, program: &Path, at: usize, arguments: &str) -> Command {
-        let mut command = Command::new(program);
-        command.env("RAFTRING_ENDPOINTS", self.url(at)).env("RAFTRING_TOKEN", TOKEN).current_dir(&self.root);
-        command.args(arguments.split(' '));
-        command
+impl Deref for Cluster {
+    type Target = LocalCluster;
+
+    fn deref(&self) -> &LocalCluster {
+        &self.local
+    }
+}
+
+impl DerefMut for Cluster {
+    fn deref_mut(&mut self) -> &mut LocalCluster {
+        &mut self.local
     }
 }

@@ -5,7 +5,7 @@ use std::io::{Read, Write};
 
 use raftring_testkit::eventually;
 
-use crate::cluster::{Cluster, has_redis_tools};
+use crate::cluster::{Cluster, has_redis_tools, redis_tool};
 
 /// Requests, each with the reply of Redis 7.0.
 const DIALOGUE: &[(&str, &str)] = &[
@@ -41,8 +41,7 @@ const DIALOGUE: &[(&str, &str)] = &[
 
 #[test]
 fn a_pipeline_gets_the_replies_of_redis_in_order() {
-    let cluster = Cluster::new(1, 4);
-    let _members = cluster.start([0]);
+    let cluster = Cluster::of_one(4);
     let requests = String::from_iter(DIALOGUE.iter().map(|(request, _)| format!("{request};")));
     let replies = String::from_iter(DIALOGUE.iter().map(|(_, reply)| format!("{reply}\r\n")));
     assert_eq!(cluster.exchange(0, &requests), replies);
@@ -56,16 +55,14 @@ fn a_pipeline_gets_the_replies_of_redis_in_order() {
 
 #[test]
 fn inline_commands_have_the_quotes_of_redis_and_quit_ends_the_connection() {
-    let cluster = Cluster::new(1, 1);
-    let _members = cluster.start([0]);
+    let cluster = Cluster::of_one(1);
     let requests = "\r\n  set 'it\\'s a' \"\\x41\\t\\\"\\xz\"\n*0\r\nGET \"it's a\"\r\nQUIT\nPING\n";
     assert_eq!(cluster.exchange_raw(0, requests), "+OK\r\n$5\r\nA\t\"xz\r\n+OK\r\n");
 }
 
 #[test]
 fn hello_chooses_the_protocol_of_later_replies() {
-    let cluster = Cluster::new(1, 1);
-    let _members = cluster.start([0]);
+    let cluster = Cluster::of_one(1);
     let replies = cluster.exchange(0, "GET a;HELLO 3;GET a;HELLO;GET a;HELLO 2;GET a;INFO;");
     let kinds = replies.lines().filter(|line| ["$-1", "_", "%7", "*14", "loading:0"].contains(line));
     assert_eq!(Vec::from_iter(kinds), ["$-1", "%7", "_", "%7", "_", "*14", "$-1", "loading:0"]);
@@ -73,8 +70,7 @@ fn hello_chooses_the_protocol_of_later_replies() {
 
 #[test]
 fn no_command_of_a_refused_transaction_runs() {
-    let cluster = Cluster::new(1, 1);
-    let _members = cluster.start([0]);
+    let cluster = Cluster::of_one(1);
     let replies = cluster.exchange(0, "MULTI;SET a 1;EXEC;");
     assert_eq!(replies, "-ERR unknown command 'MULTI', with args beginning with: \r\n");
     assert_eq!(cluster.exchange(0, "GET a;"), "$-1\r\n");
@@ -82,8 +78,7 @@ fn no_command_of_a_refused_transaction_runs() {
 
 #[test]
 fn a_key_expires_for_every_command_and_incr_keeps_its_expiry() {
-    let cluster = Cluster::new(1, 1);
-    let _members = cluster.start([0]);
+    let cluster = Cluster::of_one(1);
     // On a slow machine the key may expire before INCR, which then makes one without an expiry.
     eventually(|| cluster.exchange(0, "SET a 5 EX 1;INCR a;") == "+OK\r\n:6\r\n");
     eventually(|| cluster.exchange(0, "GET a;") == "$-1\r\n");
@@ -96,11 +91,11 @@ fn a_scan_returns_each_key_once() {
     if !has_redis_tools() {
         return;
     }
-    let cluster = Cluster::new(1, 5);
-    let _members = cluster.start([0]);
+    let cluster = Cluster::of_one(5);
     let keys = BTreeSet::from_iter((0..300).map(|number| format!("key{number}")));
     cluster.exchange(0, &String::from_iter(keys.iter().map(|key| format!("SET {key} x;"))));
-    let mut scanned = Vec::from_iter(cluster.redis("redis-cli", 0, "--scan").lines().map(str::to_owned));
+    let mut scanned =
+        Vec::from_iter(redis_tool("redis-cli", cluster.host(), 0, "--scan").lines().map(str::to_owned));
     scanned.sort();
     assert_eq!(scanned, Vec::from_iter(keys));
     assert_eq!(cluster.exchange(0, "SCAN 99999999999999;"), "-ERR invalid cursor\r\n");
@@ -108,8 +103,7 @@ fn a_scan_returns_each_key_once() {
 
 #[test]
 fn oversized_and_malformed_input_gets_an_error_without_waiting_for_its_end() {
-    let cluster = Cluster::new(1, 1);
-    let _members = cluster.start([0]);
+    let cluster = Cluster::of_one(1);
     let largest = "x".repeat(1 << 20);
     assert_eq!(
         cluster.exchange(0, &format!("SET a {largest};SET a {largest}x;SET {largest} x;")),
@@ -139,8 +133,7 @@ fn oversized_and_malformed_input_gets_an_error_without_waiting_for_its_end() {
 
 #[test]
 fn a_client_may_send_more_than_the_sockets_hold_before_it_reads() {
-    let cluster = Cluster::new(1, 1);
-    let _members = cluster.start([0]);
+    let cluster = Cluster::of_one(1);
     let word = "x".repeat(1 << 20);
     let replies = cluster.exchange(0, &format!("PING {word};").repeat(40));
     assert!(replies == format!("${}\r\n{word}\r\n", word.len()).repeat(40));

@@ -1,27 +1,28 @@
 //! Members that start, stop, die, join and leave.
 
 use std::io::{BufRead, BufReader, Write};
+use std::net::Ipv4Addr;
 use std::process::{Command, Stdio};
 use std::sync::mpsc::{TryRecvError, channel};
 use std::{fs, thread};
 
-use raftring_testkit::{PATIENCE, Process, eventually, own_host, wait_for};
+use raftring_testkit::{PATIENCE, Process, eventually, own_host, todays_ctl, wait_for};
 use rustix::process::Signal;
 
-use crate::cluster::{Cluster, ctl_program, files_in, has_redis_tools};
+use crate::cluster::{Cluster, files_in, has_redis_tools, redis_tool};
 
 /// The calls of one run of `redis-benchmark`, which fails at its first error.
 const ROUND_CALLS: u64 = 500;
 
 /// The sum of all values, by a scan at this member.
 fn sum(cluster: &Cluster, at: usize) -> u64 {
-    let keys = cluster.redis("redis-cli", at, "--scan").trim().replace('\n', " ");
-    let values = cluster.redis("redis-cli", at, &format!("MGET {keys}"));
+    let keys = redis_tool("redis-cli", cluster.host(), at, "--scan").trim().replace('\n', " ");
+    let values = redis_tool("redis-cli", cluster.host(), at, &format!("MGET {keys}"));
     values.lines().map(|value| value.parse::<u64>().expect("a counter")).sum()
 }
 
-fn increment(cluster: &Cluster, at: usize) -> u64 {
-    cluster.redis("redis-benchmark", at, &format!("-t incr -r 100 -c 10 -n {ROUND_CALLS} -q"));
+fn increment(host: Ipv4Addr, at: usize) -> u64 {
+    redis_tool("redis-benchmark", host, at, &format!("-t incr -r 100 -c 10 -n {ROUND_CALLS} -q"));
     ROUND_CALLS
 }
 
@@ -31,28 +32,29 @@ fn counters_are_exact_while_the_cluster_grows_loses_a_member_and_drains_one() {
     if !has_redis_tools() {
         return;
     }
-    let cluster = &Cluster::new(3, 10);
-    let [_first, mut killed, mut drained] = cluster.start([0, 1, 2]);
-    let (acknowledged, _others) = thread::scope(|scope| {
+    let mut cluster = Cluster::new(3, 10);
+    cluster.start(&[0, 1, 2]);
+    let host = cluster.host();
+    let acknowledged = thread::scope(|scope| {
         let load_at = |at| {
             let (stop, stopped) = channel::<()>();
             let rounds = (0..).take_while(move |_| stopped.try_recv() == Err(TryRecvError::Empty));
-            (stop, scope.spawn(move || rounds.map(|_| increment(cluster, at)).sum::<u64>()))
+            (stop, scope.spawn(move || rounds.map(|_| increment(host, at)).sum::<u64>()))
         };
         let at_old_member = load_at(0);
-        let added = cluster.start([3, 4]);
+        cluster.start(&[3, 4]);
         let at_new_member = load_at(3);
         cluster.ctl("wait --balanced");
-        killed.kill();
-        let restarted = cluster.start([1]);
+        cluster.kill(1);
+        cluster.start(&[1]);
         cluster.ctl("wait --balanced");
         cluster.ctl(&format!("remove --yes {}", cluster.url(2)));
-        assert_eq!(drained.wait().code(), Some(0));
+        assert_eq!(cluster.wait(2).code(), Some(0));
         let loads = [at_old_member, at_new_member].map(|(_stop, load)| load);
-        (loads.map(|load| load.join().expect("no call fails")).iter().sum::<u64>(), (added, restarted))
+        loads.map(|load| load.join().expect("no call fails")).iter().sum::<u64>()
     });
     for at in [0, 1, 3, 4] {
-        assert_eq!(sum(cluster, at), acknowledged);
+        assert_eq!(sum(&cluster, at), acknowledged);
     }
     cluster.ctl("check");
     assert_eq!(cluster.command(2).status().expect("it starts").code(), Some(0), "it stays removed");
@@ -63,26 +65,24 @@ fn data_survives_a_kill_and_a_restore_into_more_shards() {
     if !has_redis_tools() {
         return;
     }
-    let mut cluster = Cluster::new(1, 2);
-    let [mut member] = cluster.start([0]);
-    let mut acknowledged = increment(&cluster, 0);
+    let mut cluster = Cluster::of_one(2);
+    let mut acknowledged = increment(cluster.host(), 0);
     cluster.ctl("backup first.backup");
-    acknowledged += increment(&cluster, 0);
-    member.kill();
+    acknowledged += increment(cluster.host(), 0);
+    cluster.kill(0);
 
-    let [mut member] = cluster.start([0]);
+    cluster.start(&[0]);
     assert_eq!(sum(&cluster, 0), acknowledged);
     let count = cluster.exchange(0, "DBSIZE;");
-    member.signal(Signal::HUP);
+    cluster.process(0).signal(Signal::HUP);
     cluster.ctl("backup second.backup");
-    member.signal(Signal::TERM);
-    assert_eq!(member.wait().code(), Some(0));
+    cluster.stop(0);
 
-    fs::remove_dir_all(cluster.path("0")).expect("it is deleted");
-    fs::create_dir(cluster.path("0")).expect("a directory");
+    cluster.lose_disk(0);
+    fs::create_dir(cluster.directory(0)).expect("a directory");
     cluster.ctl(&format!("restore --name redis --shards 6 second.backup 0 {}", cluster.url(0)));
     cluster.shards = 6;
-    let _members = cluster.start([0]);
+    cluster.start(&[0]);
     assert_eq!(sum(&cluster, 0), acknowledged);
     assert_eq!(cluster.exchange(0, "DBSIZE;"), count);
 }
@@ -100,25 +100,22 @@ fn fill(cluster: &Cluster) {
 #[test]
 #[ignore = "long"]
 fn former_replicas_give_their_space_back_without_further_writes() {
-    let cluster = Cluster::new(3, 4);
-    let _members = cluster.start([0, 1, 2]);
+    let mut cluster = Cluster::new(3, 4);
+    cluster.start(&[0, 1, 2]);
     fill(&cluster);
-    let total = || (0..4).map(|at| cluster.database_bytes(at)).sum::<u64>();
-    let _added = cluster.start([3]);
+    cluster.start(&[3]);
     cluster.ctl("wait --balanced");
     assert!(cluster.database_bytes(3) > 1 << 20);
     // Each of the 20 values has three replicas.
-    eventually(|| total() < 61 << 20);
+    eventually(|| (0..4).map(|at| cluster.database_bytes(at)).sum::<u64>() < 61 << 20);
 }
 
 #[test]
 #[ignore = "long"]
 fn a_damaged_table_stops_the_member() {
-    let cluster = Cluster::new(1, 1);
-    let [mut member] = cluster.start([0]);
+    let mut cluster = Cluster::of_one(1);
     fill(&cluster);
-    member.signal(Signal::TERM);
-    member.wait();
+    cluster.stop(0);
     let files = files_in(&cluster.path("0/database"));
     for table in files.into_iter().filter(|file| file.parent().is_some_and(|dir| dir.ends_with("tables"))) {
         let mut bytes = fs::read(&table).expect("a file");
@@ -158,7 +155,7 @@ fn help_lists_the_variables_and_starts_no_member() {
     let output = cluster.command(0).arg("--help").output().expect("it starts");
     assert!(output.status.success() && String::from_utf8_lossy(&output.stdout).contains("KV_SHARDS"));
     assert_eq!(cluster.command(0).arg("--port").output().expect("it starts").status.code(), Some(78));
-    assert!(!cluster.path("0").exists());
+    assert!(!cluster.directory(0).exists());
 }
 
 #[test]
@@ -168,7 +165,7 @@ fn the_commands_that_run_sh_prints_work() {
     }
     let mut script = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/run.sh"));
     script
-        .env("PROGRAMS", ctl_program().parent().expect("a directory"))
+        .env("PROGRAMS", todays_ctl().parent().expect("a directory"))
         .env("HOST_ADDRESS", own_host().to_string())
         .env("KV_SHARDS", "4")
         .env("KV_TIMEOUT_MS", PATIENCE.as_millis().to_string());

@@ -12,16 +12,9 @@ use crate::cluster::Cluster;
 
 const MIB: u64 = 1 << 20;
 
-/// A number from a file of the process in `/proc`.
-fn figure(member: &Process, file: &str, name: &str) -> u64 {
-    let text = fs::read_to_string(format!("/proc/{}/{file}", member.id())).expect("it runs");
-    let rest = text.lines().find_map(|line| line.strip_prefix(name)).expect("a line");
-    rest.split_whitespace().next().and_then(|number| number.parse().ok()).expect("a number")
-}
-
 #[track_caller]
 fn assert_peak_memory_below(member: &Process, mib: u64) {
-    let peak = figure(member, "status", "VmHWM:") >> 10;
+    let peak = member.figure("status", "VmHWM:") >> 10;
     assert!(peak < mib, "it has taken {peak} MiB");
 }
 
@@ -48,8 +41,7 @@ fn delete(cluster: &Cluster, mib: u64) {
 #[test]
 #[ignore = "long"]
 fn deleted_and_expired_keys_leave_the_disk_also_after_a_restart() {
-    let cluster = Cluster::new(1, 4);
-    let [mut member] = cluster.start([0]);
+    let mut cluster = Cluster::of_one(4);
     assert_eq!(fill(&cluster, 32, ""), Ok(()));
     cluster.ctl("snapshot");
     let peak = cluster.database_bytes(0);
@@ -62,8 +54,8 @@ fn deleted_and_expired_keys_leave_the_disk_also_after_a_restart() {
     assert_eq!(cluster.exchange(0, kept), "+OK\r\n".repeat(4));
     assert_eq!(fill(&cluster, 32, " EX 5"), Ok(()));
     cluster.ctl("snapshot");
-    member.kill();
-    let _members = cluster.start([0]);
+    cluster.kill(0);
+    cluster.start(&[0]);
     eventually(|| cluster.database_bytes(0) < peak / 10);
     assert_eq!(cluster.exchange(0, "MGET a b;"), "*2\r\n$1\r\n2\r\n$1\r\n2\r\n");
 }
@@ -72,8 +64,7 @@ fn deleted_and_expired_keys_leave_the_disk_also_after_a_restart() {
 #[ignore = "long"]
 fn a_backup_under_writes_and_its_split_take_bounded_memory_and_each_row_is_written_once() {
     const DATA_MIB: u64 = 256;
-    let mut cluster = Cluster::new(1, 2);
-    let [mut member] = cluster.start([0]);
+    let mut cluster = Cluster::of_one(2);
     assert_eq!(fill(&cluster, DATA_MIB, ""), Ok(()));
     thread::scope(|scope| {
         let saving = scope.spawn(|| [cluster.ctl("check"), cluster.ctl("backup large.backup")]);
@@ -81,17 +72,16 @@ fn a_backup_under_writes_and_its_split_take_bounded_memory_and_each_row_is_writt
             assert_eq!(fill(&cluster, 16, ""), Ok(()));
         }
     });
-    assert_peak_memory_below(&member, 496);
-    member.kill();
+    assert_peak_memory_below(cluster.process(0), 496);
 
-    fs::remove_dir_all(cluster.path("0")).expect("it is deleted");
-    fs::create_dir(cluster.path("0")).expect("a directory");
+    cluster.lose_disk(0);
+    fs::create_dir(cluster.directory(0)).expect("a directory");
     cluster.ctl(&format!("restore --name redis --shards 8 large.backup 0 {}", cluster.url(0)));
     cluster.shards = 8;
-    let [member] = cluster.start([0]);
+    cluster.start(&[0]);
     assert_eq!(cluster.exchange(0, "DBSIZE;"), format!(":{}\r\n", 16 * DATA_MIB));
-    assert_peak_memory_below(&member, DATA_MIB);
-    let written = figure(&member, "io", "wchar:") / MIB;
+    assert_peak_memory_below(cluster.process(0), DATA_MIB);
+    let written = cluster.process(0).figure("io", "wchar:") / MIB;
     assert!(written < DATA_MIB * 3 / 2, "it has written {written} MiB");
 }
 
@@ -99,8 +89,7 @@ fn a_backup_under_writes_and_its_split_take_bounded_memory_and_each_row_is_writt
 #[ignore = "long"]
 fn clients_that_do_not_read_share_one_budget_and_hold_up_no_other() {
     const REQUESTS: usize = 100;
-    let cluster = Cluster::new(1, 1);
-    let [member] = cluster.start([0]);
+    let mut cluster = Cluster::of_one(1);
     let value = "x".repeat(1 << 20);
     cluster.exchange(0, &format!("SET a {value};"));
     let reply = format!("${}\r\n{value}\r\n", value.len());
@@ -108,7 +97,7 @@ fn clients_that_do_not_read_share_one_budget_and_hold_up_no_other() {
     for mut client in &clients {
         client.write_all("GET a\n".repeat(REQUESTS).as_bytes()).expect("it reads");
     }
-    eventually(|| figure(&member, "status", "VmRSS:") << 10 > 64 * MIB);
+    eventually(|| cluster.process(0).figure("status", "VmRSS:") << 10 > 64 * MIB);
     assert!(cluster.exchange(0, &"GET a;".repeat(10)) == reply.repeat(10));
     thread::scope(|scope| {
         for client in &clients {
@@ -118,7 +107,7 @@ fn clients_that_do_not_read_share_one_budget_and_hold_up_no_other() {
             });
         }
     });
-    assert_peak_memory_below(&member, 320);
+    assert_peak_memory_below(cluster.process(0), 320);
 }
 
 /// A small file system, which is unmounted when this is dropped.
@@ -148,22 +137,22 @@ impl Drop for Volume {
 fn a_volume_takes_many_times_its_size_in_overwrites_and_a_full_one_is_freed_at_a_start() {
     const VOLUME_MIB: u64 = 200;
     const DATA_MIB: u64 = 64;
-    let cluster = Cluster::new(1, 8);
-    let Some(_volume) = Volume::mount(cluster.path("0"), VOLUME_MIB) else { return };
-    let [mut member] = cluster.start([0]);
+    let mut cluster = Cluster::new(1, 8);
+    let Some(_volume) = Volume::mount(cluster.directory(0), VOLUME_MIB) else { return };
+    cluster.start(&[0]);
     for _ in 0..6 {
         for mib in [DATA_MIB / 4, DATA_MIB] {
             eventually(|| fill(&cluster, mib, "").is_ok());
         }
     }
-    member.kill();
+    cluster.kill(0);
 
     // This is what a compaction leaves when it is killed on a full disk.
     let tree = fs::read_dir(cluster.path("0/database/trees")).expect("a directory").flatten().next();
     let mut table = File::create(tree.expect("a tree").path().join("tables/999999")).expect("a file");
     assert!(io::copy(&mut io::repeat(1), &mut table).is_err());
     drop(table);
-    let _members = cluster.start([0]);
+    cluster.start(&[0]);
     assert_eq!(cluster.exchange(0, "DBSIZE;"), format!(":{}\r\n", 16 * DATA_MIB));
     eventually(|| fill(&cluster, 1, "").is_ok());
 }

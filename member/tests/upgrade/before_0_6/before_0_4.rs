@@ -1,28 +1,22 @@
-//! Real builds of 0.2.0 and 0.3.0 beside today's: `tests/run.sh old_upgrades`. CI has only the fixtures of these releases.
-
-mod shards;
+//! Real builds of 0.2.0 and 0.3.0 beside today's.
 
 use std::thread;
 use std::time::Duration;
 
+use raftring_testkit::release::{V0_2, V0_3};
 use raftring_testkit::wait_until;
 
+use crate::builds;
 use crate::cluster::Cluster;
-use crate::{
-    WRITES_BEYOND_LOG, bootstrap_with_todays_members, follow_the_other_release,
-    kill_all_members_and_start_todays, programs, use_the_calls_of_0_3_0,
-};
-
-/// The commits of 0.2.0 and 0.3.0.
-const RELEASES: [&str; 2] = ["03b039b", "bc0ce962"];
+use crate::cluster::Kind::WithoutShards;
+use crate::rolling::{follow_the_other_release, use_the_calls_of_0_3_0};
 
 #[test]
 #[ignore = "long"]
 fn members_of_03b039b_are_replaced_one_by_one_under_writes() {
-    let Some((old, new)) = programs("03b039b") else { return };
-    let mut cluster = Cluster::start([&old, &old, &old]);
-    // Each data directory gets snapshots, and a log after them.
-    cluster.wait_for_writes(WRITES_BEYOND_LOG);
+    let Some((old, new)) = builds(V0_2) else { return };
+    let mut cluster = Cluster::start(WithoutShards, &[&old; 3]);
+    cluster.wait_for_snapshots();
 
     cluster.stop(0);
     cluster.launch(0, &new);
@@ -40,7 +34,7 @@ fn members_of_03b039b_are_replaced_one_by_one_under_writes() {
     cluster.launch(2, &new);
     cluster.check();
     wait_until("the cluster switches its protocol", || (0..3).all(|at| cluster.protocol(at) == 2));
-    cluster.wait_for_writes(WRITES_BEYOND_LOG);
+    cluster.wait_for_snapshots();
     cluster.check();
 
     cluster.lose_disk(2);
@@ -56,8 +50,8 @@ fn members_of_03b039b_are_replaced_one_by_one_under_writes() {
 #[test]
 #[ignore = "long"]
 fn before_the_switch_members_are_rolled_back_with_empty_directories() {
-    let Some((old, new)) = programs("03b039b") else { return };
-    let mut cluster = Cluster::start([&old, &old, &old]);
+    let Some((old, new)) = builds(V0_2) else { return };
+    let mut cluster = Cluster::start(WithoutShards, &[&old; 3]);
     for at in 0..2 {
         cluster.stop(at);
         cluster.launch(at, &new);
@@ -77,11 +71,11 @@ fn before_the_switch_members_are_rolled_back_with_empty_directories() {
 #[test]
 #[ignore = "long"]
 fn members_of_0_3_0_are_replaced_one_by_one_under_writes() {
-    let Some((old, new)) = programs("bc0ce962") else { return };
-    let mut cluster = Cluster::start([&old, &old, &old]);
+    let Some((old, new)) = builds(V0_3) else { return };
+    let mut cluster = Cluster::start(WithoutShards, &[&old; 3]);
     cluster.check();
     wait_until("the cluster packs writes", || (0..3).all(|at| cluster.protocol(at) == 2));
-    cluster.wait_for_writes(WRITES_BEYOND_LOG);
+    cluster.wait_for_snapshots();
 
     cluster.stop(0);
     cluster.launch(0, &new);
@@ -107,15 +101,15 @@ fn members_of_0_3_0_are_replaced_one_by_one_under_writes() {
 #[test]
 #[ignore = "long"]
 fn a_removal_that_0_3_0_has_left_pending_is_shown_and_cancelled() {
-    let Some((old, new)) = programs("bc0ce962") else { return };
-    let mut cluster = Cluster::start([&old, &old, &old]);
+    let Some((old, new)) = builds(V0_3) else { return };
+    let mut cluster = Cluster::start(WithoutShards, &[&old; 3]);
     cluster.check();
     let [healthy, dead] = [1, 2].map(|at| cluster.urls[at].clone());
     cluster.kill(2);
     // That release counts on a member until it has been silent for an election timeout.
     cluster.wait_for_writes(10);
     thread::sleep(Duration::from_secs(3));
-    cluster.wait_for_writes(WRITES_BEYOND_LOG);
+    cluster.wait_for_snapshots();
     wait_until("the loss shows", || cluster.ask(0, "can_lose_voter") == "false");
     assert!(cluster.ask(0, &format!("remove_once {healthy}")).contains("unknown"));
 
@@ -142,8 +136,8 @@ fn a_removal_that_0_3_0_has_left_pending_is_shown_and_cancelled() {
 #[test]
 #[ignore = "long"]
 fn a_move_waits_until_no_member_of_0_3_0_runs_and_then_shuts_that_release_out() {
-    let Some((old, new)) = programs("bc0ce962") else { return };
-    let mut cluster = Cluster::start([&new, &old, &new]);
+    let Some((old, new)) = builds(V0_3) else { return };
+    let mut cluster = Cluster::start(WithoutShards, &[&new, &old, &new]);
     cluster.check();
     let (order, outdated) =
         (format!("move {0} {0}", cluster.urls[2]), format!("{} is of an earlier release", cluster.urls[1]));
@@ -167,13 +161,13 @@ fn a_move_waits_until_no_member_of_0_3_0_runs_and_then_shuts_that_release_out() 
 #[test]
 #[ignore = "long"]
 fn members_are_rolled_back_to_0_3_0_with_their_directories_and_join_a_restored_cluster() {
-    let Some((old, new)) = programs("bc0ce962") else { return };
-    let mut cluster = Cluster::start([&new, &new, &new]);
-    cluster.wait_for_writes(WRITES_BEYOND_LOG);
-    for program in [&old, &new] {
+    let Some((old, new)) = builds(V0_3) else { return };
+    let mut cluster = Cluster::start(WithoutShards, &[&new; 3]);
+    cluster.wait_for_snapshots();
+    for build in [&old, &new] {
         for at in 0..3 {
             cluster.kill(at);
-            cluster.launch(at, program);
+            cluster.launch(at, build);
             cluster.check();
         }
     }
@@ -185,16 +179,4 @@ fn members_are_rolled_back_to_0_3_0_with_their_directories_and_join_a_restored_c
     cluster.check();
     cluster.transfer(0, 1);
     cluster.check();
-}
-
-#[test]
-#[ignore = "long"]
-fn all_members_of_a_release_are_killed_and_start_as_todays() {
-    RELEASES.into_iter().for_each(kill_all_members_and_start_todays);
-}
-
-#[test]
-#[ignore = "long"]
-fn members_of_a_release_and_todays_bootstrap_a_cluster() {
-    RELEASES.into_iter().for_each(bootstrap_with_todays_members);
 }

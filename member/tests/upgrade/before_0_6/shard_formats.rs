@@ -4,10 +4,11 @@ use std::io::{self, BufRead, Write};
 use std::time::Duration;
 
 use raftring_member::{Config, Entry, Layout, Sharded, Shards, StateMachine};
+use raftring_testkit::release::{V0_2, V0_3};
 
-use super::RELEASES;
+use crate::builds;
 use crate::cluster::Cluster;
-use crate::programs;
+use crate::cluster::Kind::WithoutShards;
 
 /// The last write.
 #[derive(Default)]
@@ -38,8 +39,8 @@ impl Sharded for Last {
 #[test]
 #[ignore = "long"]
 fn a_release_refuses_the_cluster_and_the_directory_of_a_member_with_shards() {
-    for (old, _) in RELEASES.into_iter().filter_map(programs) {
-        let cluster = Cluster::without_members();
+    for (old, _) in [V0_2, V0_3].into_iter().filter_map(builds) {
+        let cluster = Cluster::without_members(WithoutShards, 3);
         let open = || {
             let mut config = Config::new("upgrade", &cluster.urls[0], &cluster.urls[..1]);
             config.timeout = Duration::from_secs(120);
