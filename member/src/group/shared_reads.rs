@@ -184,5 +184,6 @@ impl<S: StateMachine> SharedReads<S> {
     }
 }
 
+#[cfg(feature = "simulator")]
 #[cfg(test)]
 mod model;

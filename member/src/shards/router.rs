@@ -202,6 +202,7 @@ impl<S: Sharded> Router<S> {
     }
 }
 
+#[cfg(feature = "simulator")]
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::SimDir;
 use super::cluster::Cluster;
 use super::network::Completion;
-use super::process::{Process, volume_bytes};
+use super::process::Process;
 use super::threads::GroupThread;
 use super::world::EPOCH;
 use crate::Config;
@@ -14,6 +14,7 @@ use crate::cluster::admission::Admission;
 use crate::cluster::discovery::Discovery;
 use crate::disk::reserve;
 use crate::group::time::Now;
+use crate::test_support::volume_bytes;
 
 pub(super) struct Machine<C: Cluster> {
     pub(super) config: Config,

@@ -1,6 +1,6 @@
 //! Runs whole members in simulated time, on disks that lose their power. Everything follows from a seed.
 //!
-//! There is one [`World`](world::World). It has the machines, the `network`, the disks (`dir`), the `faults` and the `operator`, and on each
+//! There is one [`World`](world::World). It has the machines, the `network`, the disks, the `faults` and the `operator`, and on each
 //! machine it runs a member's own Raft group, from the bootstrap on. A [`Cluster`](cluster::Cluster) says what kind of member that is:
 //!
 //! | kind | its own group | what it adds |
@@ -10,13 +10,14 @@
 //!
 //! The simulator stands in for threads, clocks, sockets and files. All decisions are made by the product's code.
 //!
-//! `RAFTRING_SIM_SEEDS=100` or `17..18` selects the seeds, and `RAFTRING_SIM_PRINT=1` prints what happens.
-//! `RAFTRING_SIM_BRIEF=0` plays every seed of each long case, and all mishaps instead of a sample.
+//! It is built only with the feature `simulator`. `RAFTRING_SIM_SEEDS=100` or `17..18` selects the seeds, and `RAFTRING_SIM_PRINT=1`
+//! prints what happens. `RAFTRING_SIM_BRIEF=0` plays every seed of each long case, and all mishaps instead of a sample.
+
+#![cfg(feature = "simulator")]
 
 mod cluster;
 mod counts;
 mod devices;
-mod dir;
 mod echoes;
 mod faults;
 mod history;
@@ -34,9 +35,8 @@ mod tcp;
 mod threads;
 mod world;
 
-pub(crate) use self::dir::SimDir;
 pub(crate) use self::shards::{Queues, ShardList};
-pub(crate) use self::sweeps::seeds;
+use crate::test_support::SimDir;
 
 /// Describes something that must not happen.
 type Broken = String;

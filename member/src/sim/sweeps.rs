@@ -7,6 +7,7 @@ use super::Broken;
 use super::counts::Counts;
 use crate::error::catching;
 use crate::rules::{Rule, SWITCHED_OFF};
+use crate::test_support::seeds;
 
 /// A few rules are noticed by only one seed in several hundred.
 const SEARCHED_SEEDS: u64 = 3_000;
@@ -22,12 +23,6 @@ const SAMPLE_STEP: usize = 11;
 
 /// The random run of one kind of member.
 pub(super) type Run = fn(u64, &mut Counts) -> Result<(), Broken>;
-
-pub(crate) fn seeds() -> Range<u64> {
-    let seeds = env::var("RAFTRING_SIM_SEEDS").unwrap_or_else(|_| "0..4".to_owned());
-    let (first, end) = seeds.split_once("..").unwrap_or(("0", &seeds));
-    first.parse().expect("a number")..end.parse().expect("a number")
-}
 
 /// A brief run plays each long case with one seed, and with all rules. It is what fits into CI.
 fn is_brief() -> bool {

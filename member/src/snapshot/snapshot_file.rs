@@ -301,7 +301,7 @@ impl<F: File> Read for FileReader<F> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sim::SimDir;
+    use crate::test_support::SimDir;
 
     #[test]
     fn a_state_is_read_as_it_was_written_and_every_change_is_found() {

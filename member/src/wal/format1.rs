@@ -73,8 +73,8 @@ pub(crate) use tests::encode;
 mod tests {
     use super::*;
     use crate::disk::header;
-    use crate::sim::SimDir;
     use crate::snapshot::base::MemberBase;
+    use crate::test_support::SimDir;
     use crate::wal::manifest;
     use crate::wal::record::{HardState, StoredEntry};
 

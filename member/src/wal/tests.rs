@@ -18,7 +18,7 @@ use crate::disk::Dir;
 use crate::error::{catching, lock};
 use crate::limits::{Limits, limits};
 use crate::rules::{Rule, SWITCHED_OFF};
-use crate::sim::{SimDir, seeds};
+use crate::test_support::{SimDir, seeds};
 
 const STEPS: usize = 300;
 

@@ -91,6 +91,7 @@ fn each_change_is_recorded_once_also_by_a_new_observer() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_member_that_flaps_with_any_period_adds_few_events_and_writes() {
     for half_period in [2, 7, 60, 200] {
         let mut cluster = Cluster::new();

@@ -119,7 +119,7 @@ pub(crate) fn write_key_file(replica: &impl Dir, key: ReplicaKey) -> io::Result<
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sim::SimDir;
+    use crate::test_support::SimDir;
 
     const RANDOM: ReplicaKey = ReplicaKey([7; 8]);
 

@@ -13,9 +13,9 @@ use crate::sim::Broken;
 use crate::sim::counts::Counts;
 use crate::sim::faults::End;
 use crate::sim::history::{Step, check};
-use crate::sim::process::volume_bytes;
 use crate::sim::sweeps::{assert_is_noticed, first_seeds, without, without_panic};
 use crate::sim::world::{FOR_EVER, MS, SECOND};
+use crate::test_support::volume_bytes;
 use crate::wal::segments;
 use crate::wire::ids::MemberId;
 

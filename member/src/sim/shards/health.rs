@@ -11,7 +11,7 @@ use crate::shards::storage::files::is_of_shard;
 use crate::sim::Broken;
 use crate::sim::history::check;
 use crate::sim::operator::POLL;
-use crate::sim::process::volume_bytes;
+use crate::test_support::volume_bytes;
 use crate::wire::ids::MemberId;
 
 impl World<'_> {

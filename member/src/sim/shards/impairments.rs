@@ -17,8 +17,8 @@ use crate::sim::Broken;
 use crate::sim::faults::{End, SLOW_SYNC};
 use crate::sim::history::{Step, check};
 use crate::sim::network::{Cut, Degradation};
-use crate::sim::process::volume_bytes;
 use crate::sim::world::{FOR_EVER, MS, SECOND};
+use crate::test_support::volume_bytes;
 use crate::{Cure, Problem};
 
 pub(super) const EIGHT_HOURS: i64 = 8 * 3_600 * SECOND as i64;

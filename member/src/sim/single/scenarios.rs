@@ -13,9 +13,9 @@ use crate::sim::counts::Counts;
 use crate::sim::faults::{End, SLOW_SYNC};
 use crate::sim::history::check;
 use crate::sim::operator::begin;
-use crate::sim::process::volume_bytes;
 use crate::sim::sweeps::without;
 use crate::sim::world::{Event, FOR_EVER, MS, SECOND};
+use crate::test_support::volume_bytes;
 use crate::wire::version::FIRST_PROTOCOL;
 use crate::{Error, Problem, Refusal};
 

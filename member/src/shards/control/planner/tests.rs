@@ -195,6 +195,7 @@ fn the_members_with_the_highest_priority_share_the_leaders_and_no_replica_moves(
 }
 
 #[test]
+#[ignore = "long"]
 fn members_that_join_leave_and_die_move_little_more_than_their_share() {
     for (shards, replicas, members) in sizes() {
         println!("{shards} shards with {replicas} replicas on {members} members");
@@ -234,6 +235,7 @@ fn members_that_join_leave_and_die_move_little_more_than_their_share() {
 }
 
 #[test]
+#[ignore = "long"]
 fn no_zone_has_a_majority_while_there_are_enough_zones() {
     for ((shards, replicas, per_zone), zones) in sizes().zip([3, 4, 5].into_iter().cycle()) {
         let replicas = replicas.min(5);
@@ -255,6 +257,7 @@ fn no_zone_has_a_majority_while_there_are_enough_zones() {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_members_of_a_zone_are_even_after_any_joins_and_removals() {
     for seed in 0..150 {
         let draw = |what, end: u64| u64::from(tie_breaker(seed, MemberId(what))) % end;

@@ -1,6 +1,6 @@
 use super::*;
 use crate::shards::test_support::{LOG_BYTES, after_power_cut, base, record, shard_record};
-use crate::sim::SimDir;
+use crate::test_support::SimDir;
 use crate::wal::scan::scan;
 use crate::wal::segments::Keep;
 

@@ -9,7 +9,7 @@ use crate::shards::table::{Placed, RecoveryRecord, Row};
 use crate::shards::test_support::{
     LOG_BYTES, after_power_cut, base, config, record, shard_record, truncation,
 };
-use crate::sim::SimDir;
+use crate::test_support::SimDir;
 use crate::wal::record::Record;
 use crate::wal::segments;
 

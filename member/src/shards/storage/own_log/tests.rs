@@ -3,7 +3,7 @@ use crate::rules::SWITCHED_OFF;
 use crate::shards::test_support::{
     LOG_BYTES, SHARDS, after_power_cut, base, indexes, record, shard_record, truncation,
 };
-use crate::sim::SimDir;
+use crate::test_support::SimDir;
 use crate::wal::record::Record;
 
 const SHARD: u16 = 3;

@@ -6,10 +6,16 @@ use std::rc::Rc;
 
 use raftring::raft_rs::power_cuts::Disk;
 
-use super::process::volume_bytes;
 use crate::disk::{Dir, File};
+use crate::limits::limits;
 use crate::wal::manifest;
 use crate::wal::segments::PROBE;
+
+/// The size of each volume, a quarter of which limits the log. The size is counted in blocks, because each write takes one.
+/// A volume also has room for many growths of a segment, because an empty volume would otherwise rightly count as filling.
+pub(crate) fn volume_bytes() -> u64 {
+    (8_192 * limits().block_bytes).max(16 * limits().growth_bytes)
+}
 
 #[derive(Clone, Default)]
 pub(crate) struct SimDir {
