@@ -11,6 +11,7 @@ use raftring_member::{Entry, Failure, Member, StateMachine};
 use raftring_testkit::{PATIENCE, eventually};
 
 use crate::cluster::{Log, Site, Words, leader, metric, together, words};
+use crate::erased::Erased;
 
 /// Words that wait for the test.
 #[derive(Default)]
@@ -23,18 +24,18 @@ struct Gated {
 }
 
 impl Gated {
-    fn with_slow_restore() -> (Self, Receiver<()>, Sender<io::Result<()>>) {
+    fn with_slow_restore() -> (Erased, Receiver<()>, Sender<io::Result<()>>) {
         let ((begins, begun), (result, results)) = (channel(), channel());
-        (Self { restores: Some((begins, results)), ..Self::default() }, begun, result)
+        (Erased::new(Self { restores: Some((begins, results)), ..Self::default() }), begun, result)
     }
 }
 
 impl StateMachine for Gated {
-    type Answer = usize;
+    type Answer = ();
 
-    fn apply(&mut self, write: Entry<'_>) -> usize {
+    fn apply(&mut self, write: Entry<'_>) {
         drop(self.gate.lock());
-        self.words.apply(write)
+        self.words.apply(write);
     }
 
     fn save(&self, to: &mut dyn Write) -> io::Result<()> {
@@ -96,6 +97,7 @@ fn a_member_whose_restore_fails_has_never_voted() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_member_that_restores_refuses_the_next_snapshot_before_its_transfer() {
     let site = Site::new(1);
     let config = |at| {
@@ -135,7 +137,7 @@ fn a_member_that_restores_refuses_the_next_snapshot_before_its_transfer() {
         });
         drop(result);
         let two = joins.join().expect("no panic").expect("a member");
-        assert_eq!(two.read(|state| state.words.0.clone()).wait(), Ok(words(&one)));
+        assert_eq!(two.read(|state| state.get::<Gated>().words.0.clone()).wait(), Ok(words(&one)));
     });
 }
 
@@ -145,17 +147,21 @@ fn a_leader_whose_state_machine_hangs_transfers_its_leadership() {
     let gates: [Arc<Mutex<()>>; 3] = Default::default();
     let members = together::<_, 3>(|at| {
         let state = Gated { gate: Arc::clone(&gates[at]), ..Gated::default() };
-        Member::open(site.dir(at), site.config(at), state).expect("a member")
+        Member::open(site.dir(at), site.config(at), Erased::new(state)).expect("a member")
     });
     let at = leader(&members);
     let _hangs = gates[at].lock();
     // The leader has room for a fifth of these writes.
     let other = &members[(at + 1) % 3];
-    (1..=40).for_each(|count| assert_eq!(other.write(vec![b'x'; 128 << 10]).wait(), Ok(count)));
+    for _ in 0..40 {
+        assert_eq!(other.write(vec![b'x'; 128 << 10]).wait(), Ok(()));
+    }
+    assert_eq!(other.read(|state| state.get::<Gated>().words.0.len()).wait(), Ok(40));
     assert_ne!(other.status().leader, Some(site.url(at)));
 }
 
 #[test]
+#[ignore = "long"]
 fn a_leader_replaces_a_snapshot_file_that_is_deleted_or_damaged() {
     for is_deleted in [true, false] {
         let site = Site::new(3);

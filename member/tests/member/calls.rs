@@ -10,6 +10,7 @@ use raftring_member::{
 use raftring_testkit::eventually;
 
 use crate::cluster::{Site, leader, metric, together, words};
+use crate::erased::Erased;
 
 #[test]
 fn every_member_writes_in_order_and_reads_all_writes() {
@@ -152,6 +153,7 @@ fn a_read_that_waits_for_its_own_member_gets_an_error() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_read_does_not_wait_for_a_change_of_members_or_for_the_end() {
     let site = Site::new(2);
     drop(together::<_, 2>(|at| site.open(at)));
@@ -173,19 +175,19 @@ fn a_read_does_not_wait_for_a_change_of_members_or_for_the_end() {
 }
 
 /// Waits for its own member in `apply` and in its view.
-struct Impatient(Arc<Mutex<Option<Member<Self>>>>);
+struct Impatient(Arc<Mutex<Option<Member<Erased>>>>);
 
 impl Impatient {
-    fn member(&self) -> Member<Self> {
+    fn member(&self) -> Member<Erased> {
         self.0.lock().expect("no panic").clone().expect("it has started")
     }
 }
 
 impl StateMachine for Impatient {
-    type Answer = Result<(), Error>;
+    type Answer = ();
 
-    fn apply(&mut self, _: Entry<'_>) -> Self::Answer {
-        self.member().read(|_| ()).wait()
+    fn apply(&mut self, _: Entry<'_>) {
+        assert_eq!(self.member().read(|_| ()).wait(), Err(Error::WouldDeadlock));
     }
 
     fn save(&self, _: &mut dyn Write) -> io::Result<()> {
@@ -210,9 +212,10 @@ impl StateMachine for Impatient {
 #[test]
 fn apply_and_a_view_that_wait_for_their_own_member_get_an_error_and_stop_nothing() {
     let (site, handle) = (Site::new(1), Arc::<Mutex<_>>::default());
-    let member = Member::open(site.dir(0), site.config(0), Impatient(Arc::clone(&handle))).expect("a member");
+    let state = Erased::new(Impatient(Arc::clone(&handle)));
+    let member = Member::open(site.dir(0), site.config(0), state).expect("a member");
     *handle.lock().expect("no panic") = Some(member.clone());
-    assert_eq!(member.write("").wait(), Ok(Err(Error::WouldDeadlock)));
+    assert_eq!(member.write("").wait(), Ok(()));
     member.backup().wait().expect("a backup");
     member.stop().wait().expect("no failure");
 }

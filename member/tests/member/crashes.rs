@@ -11,6 +11,7 @@ use raftring_member::{CALLS_MAX, Config, Entry, Failure, LocalCluster, Refusal, 
 use raftring_testkit::{Need, PATIENCE, eventually, skip};
 
 use crate::cluster::{Words, words};
+use crate::erased::Erased;
 
 /// A few writes make a checkpoint.
 pub(crate) fn small_log(_: usize, config: &mut Config) {
@@ -64,7 +65,7 @@ struct Counter {
 }
 
 impl Counter {
-    fn cluster(syncs: Syncs) -> LocalCluster<Self> {
+    fn cluster(syncs: Syncs) -> LocalCluster<Erased> {
         let open = move |dir: &Path| {
             let open = |name| {
                 let mut options = File::options();
@@ -72,7 +73,12 @@ impl Counter {
             };
             assert!(!dir.join("closed").exists(), "the state was closed");
             fs::create_dir_all(dir.join("inner")).expect("a directory");
-            Self { file: open("inner/counter"), trace: open("trace"), syncs, dir: dir.to_owned() }
+            Erased::new(Self {
+                file: open("inner/counter"),
+                trace: open("trace"),
+                syncs,
+                dir: dir.to_owned(),
+            })
         };
         LocalCluster::start_with(1, small_log, open).expect("a cluster")
     }
@@ -138,12 +144,12 @@ impl StateMachine for Counter {
     }
 }
 
-fn write(cluster: &LocalCluster<Counter>, count: u64) {
+fn write(cluster: &LocalCluster<Erased>, count: u64) {
     (0..count).for_each(|_| cluster.member(0).write("").wait().expect("a write"));
 }
 
-fn count(cluster: &LocalCluster<Counter>) -> u64 {
-    cluster.member(0).read(|counter| counter.row()[1]).wait().expect("a read")
+fn count(cluster: &LocalCluster<Erased>) -> u64 {
+    cluster.member(0).read(|state| state.get::<Counter>().row()[1]).wait().expect("a read")
 }
 
 #[test]

@@ -92,6 +92,7 @@ impl StateMachine for Counter {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_member_that_joins_under_load_has_the_same_database() {
     let site = Site::new(2);
     let open = |at| {
@@ -114,6 +115,7 @@ fn a_member_that_joins_under_load_has_the_same_database() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_database_that_syncs_needs_no_snapshot_and_must_keep_its_writes() {
     let site = Site::new(1);
     let open = || Member::open(site.dir(0), site.config(0), Counter::open(&site, 0));

@@ -134,6 +134,7 @@ fn count_writes(directory: &Path) -> usize {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_log_that_is_longer_than_its_tail_in_memory_is_applied_from_the_disk() {
     let site = Site::new(2);
     let open = |at| {

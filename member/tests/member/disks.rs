@@ -9,6 +9,7 @@ use raftring_member::{Config, Failure, Member, restore};
 use raftring_testkit::{Need, eventually, skip};
 
 use crate::cluster::{Site, Words, metric, together};
+use crate::erased::Erased;
 use crate::processes::Example;
 use crate::snapshots::Database;
 
@@ -80,6 +81,7 @@ fn start(site: &Site, image: &Image, at: usize) -> Example {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_power_cut_of_all_members_loses_no_write() {
     let site = Site::new(3);
     let Some(image) = Image::new(&site) else { return };
@@ -93,6 +95,7 @@ fn a_power_cut_of_all_members_loses_no_write() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_member_whose_disk_is_full_ends_and_comes_back() {
     let site = Site::new(3);
     let Some(image) = Image::new(&site) else { return };
@@ -114,6 +117,7 @@ fn a_member_whose_disk_is_full_ends_and_comes_back() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_leader_whose_disk_hangs_is_replaced() {
     let site = Site::new(3);
     let Some(image) = Image::new(&site) else { return };
@@ -134,6 +138,7 @@ fn a_leader_whose_disk_hangs_is_replaced() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_probe_that_fails_is_logged_with_its_cause() {
     let site = Site::new(3);
     let mut members = [0, 1, 2].map(|at| Example::map(&site, at, &site.dir(at)));
@@ -150,6 +155,7 @@ fn a_probe_that_fails_is_logged_with_its_cause() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_disk_that_hangs_in_an_idle_cluster_is_noticed() {
     let site = Site::new(3);
     let Some(image) = Image::new(&site) else { return };
@@ -181,11 +187,13 @@ fn a_cluster_bootstraps_on_a_small_volume_and_a_member_without_room_says_so() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_backup_that_does_not_fit_is_refused_and_leaves_the_reserve() {
     let site = Site::new(1);
     let Some(image) = Image::of_size(&site, 40 << 20) else { return };
     let config = Config::new("words", site.url(0), [""; 0]);
-    let member = Member::open(image.mounted.join("0"), config, Database::padded(12 << 20)).expect("a member");
+    let database = Erased::new(Database::padded(12 << 20));
+    let member = Member::open(image.mounted.join("0"), config, database).expect("a member");
     member.write("").wait().expect("a write");
     let mut backup = Vec::new();
     member.backup().wait().expect("there is room").read_to_end(&mut backup).expect("its bytes");
@@ -203,7 +211,7 @@ fn a_backup_that_does_not_fit_is_refused_and_leaves_the_reserve() {
     let (dir, other) = (image.mounted.join("1"), Config::new("words", site.url(1), [""; 0]));
     let failure = restore(&dir, &other, &*backup).expect_err("no room").to_string();
     assert!(failure.contains("make room on the disk, and try again"), "{failure}");
-    assert!(matches!(Member::open(&dir, other, Database::default()), Err(Failure::Unrestored)));
+    assert!(matches!(Member::open(&dir, other, Erased::new(Database::default())), Err(Failure::Unrestored)));
 
     fs::remove_file(&filler).expect("room");
     eventually(|| free() > 24 << 20);

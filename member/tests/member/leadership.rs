@@ -57,6 +57,7 @@ fn a_job_follows_the_leadership_and_a_deposed_leader_cannot_write() {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_leadership_goes_to_the_highest_priority_and_follows_a_restart_with_another() -> Result<(), Failure> {
     let configure = |at, config: &mut Config| {
         config.election_timeout = Duration::from_millis(300);
@@ -107,6 +108,7 @@ fn a_voter_that_has_announced_its_stop_serves_and_does_not_count() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_transfer_to_a_voter_that_has_stopped_is_refused_with_its_url() {
     let site = Site::new(3);
     let mut members = Vec::from(together::<_, 3>(|at| {

@@ -46,6 +46,7 @@ fn a_write_survives_the_loss_of_its_leader() -> Result<(), Box<dyn std::error::E
 }
 
 #[test]
+#[ignore = "long"]
 fn clusters_of_several_sizes_run_side_by_side() {
     let clusters: [_; 3] = together(|at| LocalCluster::start_with(1 + 2 * at, patient, |_| Words::default()));
     for (cluster, count) in clusters.into_iter().zip([1, 3, 5]) {
@@ -87,6 +88,7 @@ fn a_restart_has_the_same_directory_and_a_new_state_and_a_drop_leaves_nothing() 
 }
 
 #[test]
+#[ignore = "long"]
 fn nothing_crosses_a_partition_even_after_restarts_on_both_sides() {
     let short =
         |_, config: &mut Config| (config.timeout, config.log_bytes) = (Duration::from_secs(1), 1 << 10);

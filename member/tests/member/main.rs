@@ -1,4 +1,4 @@
-//! Members with real threads, files and sockets. Tests of processes start the examples, which `cargo test` builds unless it
+//! Members with real threads, files and sockets. Long tests of processes start the examples, which `cargo test` builds unless it
 //! is given a target.
 
 mod addresses;
@@ -12,6 +12,7 @@ mod crashes;
 mod database;
 mod directories;
 mod disks;
+mod erased;
 mod leadership;
 mod local;
 #[cfg(feature = "tracing")]

@@ -11,9 +11,11 @@ use raftring_testkit::{PATIENCE, eventually};
 use raftring_member::{Config, Failure, Member, Refusal};
 
 use crate::cluster::{Log, Site, Words, metric, together, words};
+use crate::erased::Erased;
 use crate::snapshots::{Database, Saves};
 
 #[test]
+#[ignore = "long"]
 fn a_member_joins_loses_its_disk_comes_back_and_is_removed() {
     let site = Site::new(3);
     let [one, two, three] = together(|at| site.open(at));
@@ -57,6 +59,7 @@ fn a_leader_removes_itself_but_the_last_voter_does_not() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_removal_that_would_leave_no_majority_is_refused_and_has_no_later_effect() {
     let site = Site::new(3);
     drop(together::<_, 3>(|at| site.open(at)));
@@ -75,6 +78,7 @@ fn a_removal_that_would_leave_no_majority_is_refused_and_has_no_later_effect() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_removed_member_is_notified_although_it_knows_no_present_member() {
     let site = Site::new(3);
     let [one, two, lost] = together(|at| site.open(at));
@@ -101,13 +105,15 @@ fn a_read_replica_whose_first_start_fails_needs_no_second_allow() {
         config.votes = at < 2;
         config
     };
-    let open = |at| Member::open(site.dir(at), config(at), database.with_other_rows()).expect("a member");
+    let open = |at| {
+        Member::open(site.dir(at), config(at), Erased::new(database.with_other_rows())).expect("a member")
+    };
     let [one, _two] = together(open);
     database.set(Saves::Fails);
     eventually(|| {
         assert_eq!(one.allow(&site.url(2)).wait(), Ok(()));
         let term = one.status().term;
-        let first = Member::start(site.dir(2), config(2), database.with_other_rows());
+        let first = Member::start(site.dir(2), config(2), Erased::new(database.with_other_rows()));
         eventually(|| one.status().replicas == site.urls([2]));
         assert!(first.cancel().wait().is_ok());
         // Only the leader that has admitted it knows that it has no state.
@@ -118,6 +124,7 @@ fn a_read_replica_whose_first_start_fails_needs_no_second_allow() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_member_waits_until_it_is_allowed_and_says_so() {
     let site = Site::new(2);
     let config = |at| {
@@ -156,6 +163,7 @@ fn a_member_that_lists_no_other_is_the_only_one() {
 }
 
 #[test]
+#[ignore = "long"]
 fn initial_members_that_all_lose_their_disks_bootstrap_no_second_cluster_beside_a_later_one() {
     let site = Site::new(2);
     let first = together::<_, 2>(|at| site.open(at));

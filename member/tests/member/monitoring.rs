@@ -52,6 +52,7 @@ fn metrics_have_the_url_and_the_lag_of_each_member_and_forget_a_replaced_one() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_restart_and_the_replacement_of_a_disk_log_no_warning_of_the_transport() {
     let site = Site::new(3);
     let [(one, log), (_two, other_log), (three, _)] = together(|at| open(&site, at));

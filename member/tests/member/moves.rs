@@ -19,6 +19,7 @@ fn wait_for_voters(member: &Member<Words>, voters: &[String]) {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_member_that_was_down_finds_all_others_and_itself_at_new_urls() {
     let site = Site::new(3);
     let [first, second, down] = together(|at| site.open(at));

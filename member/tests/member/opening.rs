@@ -8,6 +8,7 @@ use std::sync::mpsc::{Sender, channel};
 use raftring_member::{Config, Entry, Failure, Member, StartProgress, StateMachine};
 
 use crate::cluster::{Site, Words};
+use crate::erased::Erased;
 
 /// A second member does not open its state in a locked directory.
 fn is_locked(dir: &Path) -> bool {
@@ -23,9 +24,9 @@ fn is_locked(dir: &Path) -> bool {
 struct Witness(Box<Path>, Sender<bool>);
 
 impl Witness {
-    fn open(dir: &Path, reports: Sender<bool>) -> io::Result<Self> {
+    fn open(dir: &Path, reports: Sender<bool>) -> io::Result<Erased> {
         reports.send(dir.is_dir() && is_locked(dir)).map_err(io::Error::other)?;
-        Ok(Self(dir.into(), reports))
+        Ok(Erased::new(Self(dir.into(), reports)))
     }
 }
 

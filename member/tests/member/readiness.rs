@@ -8,6 +8,7 @@ use std::time::Duration;
 use raftring_member::{Config, Entry, Layout, LocalCluster, Sharded, StateMachine};
 use raftring_testkit::{PATIENCE, eventually, wait_for};
 
+use crate::erased::ErasedShard;
 use crate::released_routes::Operator;
 
 /// A state whose `apply` waits while a test holds its gate.
@@ -42,8 +43,9 @@ fn configure(_: usize, config: &mut Config) {
 }
 
 /// Returns a state for this directory. Only the states of member 2 get `gate`.
-fn gate_at(dir: &Path, gate: &Arc<RwLock<()>>) -> Gated {
-    Gated(if dir.iter().any(|name| name == "2") { Arc::clone(gate) } else { Arc::default() })
+fn gate_at(dir: &Path, gate: &Arc<RwLock<()>>) -> ErasedShard {
+    let gate = if dir.iter().any(|name| name == "2") { Arc::clone(gate) } else { Arc::default() };
+    ErasedShard::shard(Gated(gate))
 }
 
 fn probe(operator: &Operator, path: &str) -> (u16, String) {
@@ -87,6 +89,7 @@ fn a_member_is_ready_from_its_catch_up_to_its_stop_whatever_the_others_do() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_member_with_shards_is_ready_only_when_all_its_replicas_have_caught_up() {
     for layout in [Layout::everywhere(3), Layout::spread(3, 3)] {
         let gate = Arc::<RwLock<()>>::default();

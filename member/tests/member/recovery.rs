@@ -64,6 +64,7 @@ fn files(dir: &Path) -> BTreeMap<OsString, Vec<u8>> {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_longer_log_of_a_deposed_leader_is_not_chosen() {
     let site = Site::new(3);
     let open = |at| {
@@ -118,6 +119,7 @@ fn the_longer_log_of_a_deposed_leader_is_not_chosen() {
 }
 
 #[test]
+#[ignore = "long"]
 fn former_members_that_do_not_list_the_recovered_one_bootstrap_no_second_cluster() {
     let site = Site::new(2);
     let initial = together::<_, 2>(|at| site.open(at));

@@ -12,6 +12,7 @@ use raftring_member::{
 use raftring_testkit::eventually;
 
 use crate::cluster::{Log, Site, Words, metric, together, words};
+use crate::erased::Erased;
 use crate::snapshots::Database;
 
 fn bytes_of<S: StateMachine>(member: &Member<S>) -> Vec<u8> {
@@ -94,6 +95,7 @@ fn a_restore_and_a_recovery_survive_a_second_one_and_a_first_start_that_fails() 
 }
 
 #[test]
+#[ignore = "long"]
 fn two_directories_that_are_both_recovered_warn_of_each_other() {
     let site = Site::new(3);
     let members = together::<_, 3>(|at| site.open(at));
@@ -246,16 +248,18 @@ fn a_backup_from_a_view_that_was_not_frozen_skips_no_new_write() {
 #[test]
 fn a_restored_database_keeps_no_snapshot() {
     let (site, database) = (Site::new(1), Database::default());
-    let member = Member::open(site.dir(0), site.config(0), database).expect("a member");
+    let member = Member::open(site.dir(0), site.config(0), Erased::new(database)).expect("a member");
     member.write("").wait().expect("a write");
     let backup = bytes_of(&member);
     drop(member);
     restore(site.dir(1), &site.config(0), &*backup).expect("a directory");
-    let _member = Member::open(site.dir(1), site.config(0), Database::default()).expect("a member");
+    let _member =
+        Member::open(site.dir(1), site.config(0), Erased::new(Database::default())).expect("a member");
     eventually(|| site.snapshots(1).is_empty());
 }
 
 #[test]
+#[ignore = "long"]
 fn a_lost_site_that_returns_after_a_recovery_warns_and_serves_on() {
     let site = Site::new(2);
     let voters = together::<_, 2>(|at| site.open(at));

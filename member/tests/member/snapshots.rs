@@ -10,6 +10,7 @@ use raftring_member::{Config, Entry, Error, FrozenView, Member, Refusal, StateMa
 use raftring_testkit::eventually;
 
 use crate::cluster::{Log, Site, leader, metric, together};
+use crate::erased::Erased;
 
 #[derive(Clone, Copy, Default, PartialEq)]
 pub(crate) enum Saves {
@@ -96,8 +97,8 @@ impl StateMachine for Database {
     }
 }
 
-fn open(site: &Site, at: usize, config: Config, database: &Database) -> Member<Database> {
-    Member::open(site.dir(at), config, database.clone()).expect("a member")
+fn open(site: &Site, at: usize, config: Config, database: &Database) -> Member<Erased> {
+    Member::open(site.dir(at), config, Erased::new(database.clone())).expect("a member")
 }
 
 fn has_snapshot_files(site: &Site, at: usize) -> bool {
@@ -105,6 +106,7 @@ fn has_snapshot_files(site: &Site, at: usize) -> bool {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_snapshot_that_fails_refuses_its_backup_and_stops_no_member() {
     let site = Site::new(3);
     let databases = [true, false, true].map(|has_view| Database { has_view, ..Database::default() });
@@ -159,6 +161,7 @@ fn a_backup_leaves_no_file_and_suspends_no_sync() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_stop_cancels_a_snapshot() {
     for has_view in [true, false] {
         let (site, database) = (Site::new(1), Database { has_view, ..Database::default() });

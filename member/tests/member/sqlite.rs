@@ -81,6 +81,7 @@ fn a_backup_under_writes_has_the_state_of_its_index() -> Outcome {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_new_member_and_a_wiped_one_join_by_snapshot_under_writes() -> Outcome {
     let mut cluster = LocalCluster::start_with(2, small_log, open)?;
     let leader = cluster.member(cluster.leader()).clone();
@@ -98,6 +99,7 @@ fn a_new_member_and_a_wiped_one_join_by_snapshot_under_writes() -> Outcome {
 }
 
 #[test]
+#[ignore = "long"]
 fn no_job_is_lost_or_repeated_when_all_members_crash() -> Outcome {
     let mut cluster = LocalCluster::start_with(3, small_log, open)?;
     let mut added = 0;

@@ -9,6 +9,7 @@ use raftring_member::{Config, Entry, Failure, Member, StartProgress, StartWatch,
 use raftring_testkit::eventually;
 
 use crate::cluster::{Site, Words, together, words};
+use crate::erased::Erased;
 
 /// Several times what `restore` gets from one read of the file.
 const STATE_BYTES: u64 = 2 << 20;
@@ -125,7 +126,7 @@ fn a_start_that_is_not_admitted_has_metrics_and_is_cancelled() {
 #[test]
 fn a_cancellation_interrupts_the_restore_of_a_received_or_an_own_snapshot() {
     let site = Site::new(2);
-    let start = |at, state: &Gated| Member::start(site.dir(at), site.config(at), state.clone());
+    let start = |at, state: &Gated| Member::start(site.dir(at), site.config(at), Erased::new(state.clone()));
     let _members = [0, 1].map(|at| start(at, &Gated::default())).map(|it| it.wait().expect("a member"));
     let is_received = |progress| progress == StartProgress::Restoring { bytes_left: STATE_BYTES };
     let is_own = |progress| matches!(progress, StartProgress::Replaying { bytes } if bytes >= STATE_BYTES);
@@ -149,7 +150,7 @@ fn dropping_a_start_waits_for_no_state_machine_and_skips_the_rest_of_the_log() {
     let start = |state: &Gated| {
         let mut config = site.config(0);
         config.log_bytes = 64 << 20;
-        Member::start(site.dir(0), config, state.clone())
+        Member::start(site.dir(0), config, Erased::new(state.clone()))
     };
     let member = start(&Gated::default()).wait().expect("a member");
     let writes: Vec<_> = (0..WRITES).map(|_| member.write("")).collect();
@@ -169,5 +170,5 @@ fn dropping_a_start_waits_for_no_state_machine_and_skips_the_rest_of_the_log() {
 
     let state = Gated::default();
     let member = start(&state).wait().expect("a member");
-    assert_eq!(member.read(|state| state.0.applies.load(SeqCst)).wait(), Ok(WRITES));
+    assert_eq!(member.read(|state| state.get::<Gated>().0.applies.load(SeqCst)).wait(), Ok(WRITES));
 }

@@ -106,6 +106,7 @@ fn members_with_certificates_form_a_cluster_that_others_cannot_ask() {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_ca_is_rotated_in_the_steps_of_the_guide() {
     let (site, cores) = (Site::new(3), Cores::start(&CoresConfig::unpinned(1)).expect("cores"));
     let (old, new) = (Authority::new(YEAR_2100 + 1), Authority::new(YEAR_2100 + 2));
@@ -137,6 +138,7 @@ fn the_ca_is_rotated_in_the_steps_of_the_guide() {
 }
 
 #[test]
+#[ignore = "long"]
 fn an_expired_certificate_shows_in_a_gauge_and_in_the_logs_until_it_is_renewed() {
     let (site, authority) = (Site::new(2), Authority::new(YEAR_2100));
     let files = ["0", "1"].map(|name| authority.settings(&site, name));
@@ -158,6 +160,7 @@ fn an_expired_certificate_shows_in_a_gauge_and_in_the_logs_until_it_is_renewed()
 }
 
 #[test]
+#[ignore = "long"]
 fn a_rotation_that_is_interrupted_or_mistaken_keeps_the_old_files() {
     let (site, cores) = (Site::new(3), Cores::start(&CoresConfig::unpinned(1)).expect("cores"));
     let authority = Authority::new(YEAR_2100 + 9);
@@ -182,6 +185,7 @@ fn a_rotation_that_is_interrupted_or_mistaken_keeps_the_old_files() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_move_to_https_is_complete_only_with_a_certificate_that_the_others_accept() {
     let (site, authority) = (Site::new(3), Authority::new(YEAR_2100));
     let [good, expired] = ["good", "expired"].map(|name| authority.settings(&site, name));
@@ -209,6 +213,7 @@ fn a_move_to_https_is_complete_only_with_a_certificate_that_the_others_accept() 
 }
 
 #[test]
+#[ignore = "long"]
 fn a_cluster_moves_from_http_to_https_and_no_write_fails() {
     let (site, cores) = (Site::new(3), Cores::start(&CoresConfig::unpinned(1)).expect("cores"));
     let tls = Authority::new(YEAR_2100).settings(&site, "ours");

@@ -49,6 +49,7 @@ fn the_token_comes_from_a_flag_a_variable_or_a_file() {
 }
 
 #[test]
+#[ignore = "long"]
 fn certificates_count_only_where_they_are_verified() {
     let mut site = Site::new();
     site.set("RAFTRING_TOKEN", "");
@@ -157,6 +158,7 @@ fn remove_shows_the_voters_and_asks() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_call_that_outlasts_a_route_is_reported_as_refused() {
     let site = Site::new();
     let mut members = site.cluster(3, |config| config.timeout = Duration::from_secs(8));

@@ -14,6 +14,7 @@ fn has_problem(status: &Value, text: &str) -> bool {
 }
 
 #[test]
+#[ignore = "long"]
 fn check_names_a_replica_that_differs_and_a_rebuild_repairs_it() {
     let site = Site::new();
     let members = start_with(&site, "data", 0..3, Layout::spread(4, 3), |_, _| {});
@@ -41,6 +42,7 @@ fn check_names_a_replica_that_differs_and_a_rebuild_repairs_it() {
 }
 
 #[test]
+#[ignore = "long"]
 fn if_all_replicas_differ_the_operator_chooses_the_one_that_is_copied() {
     let site = Site::new();
     let members = start(&site, "data", 3, 1);
@@ -82,6 +84,7 @@ fn if_all_replicas_differ_the_operator_chooses_the_one_that_is_copied() {
 
 /// The answers are equal, so only digests show the difference.
 #[test]
+#[ignore = "long"]
 fn a_rebuild_is_refused_while_the_other_replicas_differ_although_no_check_has_run() {
     let site = Site::new();
     let members = start(&site, "data", 3, 1);
@@ -98,6 +101,7 @@ fn a_rebuild_is_refused_while_the_other_replicas_differ_although_no_check_has_ru
 }
 
 #[test]
+#[ignore = "long"]
 fn a_replica_whose_digest_panics_is_named_and_is_no_source_of_a_rebuild() {
     let site = Site::new();
     let members = start(&site, "data", 3, 2);
@@ -115,6 +119,7 @@ fn a_replica_whose_digest_panics_is_named_and_is_no_source_of_a_rebuild() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_rebuild_of_many_shards_skips_those_that_are_not_at_the_member() {
     let site = Site::new();
     let members = start_with(&site, "data", 0..4, Layout::spread(4, 3), |_, _| {});
@@ -127,6 +132,7 @@ fn a_rebuild_of_many_shards_skips_those_that_are_not_at_the_member() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_poison_write_is_listed_and_the_other_shards_are_backed_up() {
     let site = Site::new();
     let members = start(&site, "data", 3, 4);
@@ -183,6 +189,7 @@ fn a_backup_is_restored_into_more_shards() {
 }
 
 #[test]
+#[ignore = "long"]
 fn status_shows_the_versions_and_the_switch_waits_for_its_release() {
     let site = Site::new();
     let start = |version: u16| {

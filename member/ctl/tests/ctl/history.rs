@@ -69,6 +69,7 @@ fn each_member_knows_what_has_happened_and_who_did_it() {
 }
 
 #[test]
+#[ignore = "long"]
 fn without_shards_the_command_merges_what_the_members_have_seen() {
     let site = Site::new();
     let mut members = site.cluster(3, |_| ());

@@ -37,6 +37,7 @@ fn a_member_counts_each_call_once_by_its_kind_and_its_outcome() {
 }
 
 #[test]
+#[ignore = "long"]
 fn shards_names_the_hot_shard_and_the_one_whose_queries_hold_its_writes() {
     let site = Site::new();
     let mut members = start(&site, "", 3, 4);

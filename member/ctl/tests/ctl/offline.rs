@@ -246,6 +246,7 @@ fn a_part_replaces_only_a_file_that_is_known_to_have_no_other_shard() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_backup_of_another_cluster_replaces_a_file_only_if_it_can_have_all_its_keys() {
     let site = Site::new();
     let member = start_spread(&site, "data", 2);

@@ -32,6 +32,7 @@ fn troubled_page(site: &mut Site) -> String {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_page_has_problems_and_settings_but_no_secret_and_no_markup_of_others() {
     let mut site = Site::new();
     let page = troubled_page(&mut site);

@@ -41,6 +41,7 @@ fn tls(site: &Site, name: &str) -> Tls {
 }
 
 #[test]
+#[ignore = "long"]
 fn it_can_look_and_can_neither_change_nor_copy_nor_act_as_a_member() {
     let mut site = Site::new();
     let authority =

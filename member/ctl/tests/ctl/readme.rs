@@ -57,6 +57,7 @@ fn column(status: &Value, field: &str) -> Value {
 }
 
 #[test]
+#[ignore = "long"]
 fn an_operator_sees_a_lagging_member_and_replaces_it_when_it_is_dead() {
     let site = Site::new();
     let (urls, [mut first, second, third]) = start_three(&site);
@@ -100,6 +101,7 @@ fn an_operator_sees_a_lagging_member_and_replaces_it_when_it_is_dead() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_cluster_moves_to_https_under_writes_and_is_restored_from_a_backup() {
     let mut site = Site::new();
     let mut urls = [0, 1, 2].map(|at| site.url(at));

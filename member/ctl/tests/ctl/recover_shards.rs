@@ -216,6 +216,7 @@ fn a_survivor_that_has_missed_a_move_goes_on_and_the_later_writes_are_set_aside(
 }
 
 #[test]
+#[ignore = "long"]
 fn members_that_are_declared_lost_never_return_and_keep_their_writes() {
     let mut cluster = Cluster::start(5);
     let (homes, others) = cluster.homes();

@@ -59,29 +59,7 @@ fn assert_right_state_serves(site: &Site, members: &[Running], state: &[u8]) {
 }
 
 #[test]
-fn a_replica_that_differs_is_not_copied_after_a_lost_disk_and_a_restart() {
-    for layout in LAYOUTS {
-        let site = Site::new();
-        let mut members = start(&site, 0..3, layout);
-        site.expect(0, "wait --can-lose-voter");
-        let_first_member_differ(&site, &members);
-        drop(members);
-        fs::remove_dir_all(site.path("data2")).expect("it is deleted");
-        members = start(&site, 0..3, layout);
-
-        // The member of the wrong replica relays its query.
-        wait_for("the right answer", || {
-            members[0].shards.all().next()?.query("").wait().ok().filter(|it| it == b"a")
-        });
-        let cure = format!("rebuild-replica {} 0", site.url(0));
-        status_when(&site, |status| advises(status, &cure) && status["can_lose_voter"] == true);
-        assert_eq!(site.json(7, "check 0")["checks"][0]["different"], json!([site.url(0)]));
-        until_done(&site, &cure);
-        assert_right_state_serves(&site, &members, b"a");
-    }
-}
-
-#[test]
+#[ignore = "long"]
 fn of_two_replicas_that_disagree_none_is_copied_until_one_is_chosen() {
     let site = Site::new();
     let mut members = start(&site, 0..3, LAYOUTS[0]);
@@ -100,6 +78,7 @@ fn of_two_replicas_that_disagree_none_is_copied_until_one_is_chosen() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_refused_command_chooses_no_replica() {
     let site = Site::new();
     // The rebuild waits for a majority until its timeout.

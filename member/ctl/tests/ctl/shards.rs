@@ -19,6 +19,7 @@ use crate::sharded::{Part, begin_held_backup, contents, start, start_with, statu
 const SHARDS: u16 = 12;
 
 #[test]
+#[ignore = "long"]
 fn status_shows_the_member_with_a_priority_leading_all_shards() {
     let site = Site::new();
     let _members = start_with(&site, "", 0..2, Layout::everywhere(4), |at, config| {
@@ -37,6 +38,7 @@ fn status_shows_the_member_with_a_priority_leading_all_shards() {
 }
 
 #[test]
+#[ignore = "long"]
 fn status_names_the_shards_that_have_failed_or_lack_a_replica_or_a_leader() {
     let site = Site::new();
     let mut members = start(&site, "", 3, SHARDS);
@@ -85,6 +87,7 @@ fn status_names_the_shards_that_have_failed_or_lack_a_replica_or_a_leader() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_backup_goes_on_at_other_members_and_restores_all_shards() {
     let site = Site::new();
     let mut members = start(&site, "", 3, SHARDS);
@@ -149,6 +152,7 @@ fn an_interrupted_backup_leaves_nothing_and_several_share_a_member() {
 }
 
 #[test]
+#[ignore = "long"]
 fn commands_that_shards_lack_are_refused_and_change_nothing() {
     let site = Site::new();
     let members = start(&site, "", 3, SHARDS);

@@ -79,6 +79,7 @@ fn notes_of_removal(site: &Site) -> String {
 }
 
 #[test]
+#[ignore = "long"]
 fn status_and_metrics_follow_a_suspension_a_rebalance_and_a_repair() {
     let site = Site::new();
     let start = |members| {
@@ -127,6 +128,7 @@ fn status_and_metrics_follow_a_suspension_a_rebalance_and_a_repair() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_removal_can_be_interrupted_repeated_and_cancelled() {
     let site = Site::new();
     let members = spread(&site, "", 0..4);
@@ -215,6 +217,7 @@ fn a_backup_finds_shards_that_have_moved_to_members_that_it_did_not_know() {
 }
 
 #[test]
+#[ignore = "long"]
 fn parts_are_saved_while_a_member_is_down_and_restored_only_where_they_belong() {
     let site = Site::new();
     let mut members = spread(&site, "", 0..4);
@@ -265,6 +268,7 @@ fn parts_are_saved_while_a_member_is_down_and_restored_only_where_they_belong() 
 }
 
 #[test]
+#[ignore = "long"]
 fn only_shards_without_a_majority_are_recovered_and_only_after_a_confirmation() {
     let site = Site::new();
     let mut members = spread(&site, "", 0..5);
@@ -306,6 +310,7 @@ fn only_shards_without_a_majority_are_recovered_and_only_after_a_confirmation() 
 }
 
 #[test]
+#[ignore = "long"]
 fn other_clusters_refuse_what_is_for_spread_shards() {
     let refuse = |site: &Site, cause| {
         for command in
@@ -332,6 +337,7 @@ fn other_clusters_refuse_what_is_for_spread_shards() {
 }
 
 #[test]
+#[ignore = "long"]
 fn status_names_a_mistyped_zone_and_the_zone_of_a_member_that_is_down() {
     let site = Site::new();
     let zones = ["a", "b", "c", "A"];

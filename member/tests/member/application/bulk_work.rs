@@ -17,6 +17,7 @@ use raftring_testkit::eventually;
 use super::splits::{backup, config};
 use super::{Counters, configure, text};
 use crate::cluster::Site;
+use crate::erased::ErasedShard;
 
 /// What the states of a test share.
 #[derive(Default)]
@@ -38,8 +39,8 @@ struct Large {
 }
 
 impl Large {
-    fn new(probe: &Arc<Probe>) -> Self {
-        Self { probe: Arc::clone(probe), ..Self::default() }
+    fn erased(probe: &Arc<Probe>) -> ErasedShard {
+        ErasedShard::shard(Self { probe: Arc::clone(probe), ..Self::default() })
     }
 }
 
@@ -109,6 +110,7 @@ fn links_of_snapshots(dir: &Path) -> Vec<u64> {
 }
 
 #[test]
+#[ignore = "long"]
 fn split_shards_share_their_files_and_a_few_at_a_time_are_restored_and_synced() {
     let site = Site::new(1);
     let config = config(&site, 0);
@@ -117,7 +119,7 @@ fn split_shards_share_their_files_and_a_few_at_a_time_are_restored_and_synced() 
 
     let probe = Arc::<Probe>::default();
     let shared = Arc::clone(&probe);
-    let open = move |_, _: &Path| Ok(Large::new(&shared));
+    let open = move |_, _: &Path| Ok(Large::erased(&shared));
     let _member = Shards::open(site.dir(0), config, Layout::spread(32, 3), open).expect("a member");
     eventually(|| probe.synced_restores.load(SeqCst) == 32);
     assert!(probe.most_restoring.load(SeqCst) <= 4, "{:?}", probe.most_restoring);
@@ -138,7 +140,7 @@ fn write_during_check(probe: &Probe, compare: impl FnOnce() + Send, write: impl 
 fn a_shard_serves_while_its_digest_is_computed() {
     let probe = Arc::<Probe>::default();
     let shared = Arc::clone(&probe);
-    let open = move |_, _: &Path| Ok(Large::new(&shared));
+    let open = move |_, _: &Path| Ok(Large::erased(&shared));
     let cluster = LocalCluster::start_sharded(1, Layout::spread(1, 3), |_, config| configure(config), open);
     let cluster = cluster.expect("a cluster");
     let shard = cluster.member(0).of("a");
@@ -157,7 +159,7 @@ fn a_member_serves_while_its_digest_is_computed() {
     let probe = Arc::<Probe>::default();
     let shared = Arc::clone(&probe);
     let cluster =
-        LocalCluster::start_with(1, |_, config| configure(config), move |_: &Path| Large::new(&shared));
+        LocalCluster::start_with(1, |_, config| configure(config), move |_: &Path| Large::erased(&shared));
     let cluster = cluster.expect("a cluster");
     write_during_check(
         &probe,

@@ -23,6 +23,7 @@ fn a_local_cluster_names_the_member_whose_digest_differs() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_replica_with_other_answers_is_named_everywhere_until_it_is_rebuilt() {
     // Only the first replica of shard 2 at member 1 is wrong. Later ones have ids from 4 on.
     let state = |shard, dir: &Path| {

@@ -41,6 +41,7 @@ fn count_all(member: &Shards<Counters>) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "long"]
 fn two_bad_replicas_at_two_members_fail_alone_and_are_rebuilt() {
     for layout in [Layout::everywhere(3), Layout::spread(3, 3)] {
         let site = Site::new(3);
@@ -115,6 +116,7 @@ fn the_only_replica_of_a_shard_loses_no_write_if_its_directory_is_moved_away_and
 }
 
 #[test]
+#[ignore = "long"]
 fn a_recovery_keeps_the_writes_of_a_replica_whose_directory_is_missing() {
     let layout = Layout::everywhere(2);
     let site = Site::new(3);

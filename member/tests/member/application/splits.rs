@@ -11,8 +11,10 @@ use raftring_testkit::eventually;
 
 use super::{Counters, start_sharded, text};
 use crate::cluster::{Site, together};
+use crate::erased::ErasedShard;
 
 const KEYS: usize = 200;
+const SPLIT: Layout = Layout::spread(32, 3);
 
 /// Returns a backup of 8 spread shards with one write for each key.
 pub(super) fn backup() -> Cursor<Vec<u8>> {
@@ -34,8 +36,8 @@ pub(super) fn config(site: &Site, at: usize) -> Config {
     config
 }
 
-fn open<S: Sharded + Clone + Sync>(site: &Site, at: usize, state: S) -> Result<Shards<S>, Failure> {
-    Shards::open(site.dir(at), config(site, at), Layout::spread(32, 3), move |_, _: &Path| Ok(state.clone()))
+fn open(site: &Site, at: usize, state: Counters) -> Result<Shards<Counters>, Failure> {
+    Shards::open(site.dir(at), config(site, at), SPLIT, move |_, _: &Path| Ok(state.clone()))
 }
 
 /// Waits for one replica after the other. On a slow CPU, there may be no moment at which none of them lags.
@@ -58,6 +60,7 @@ fn assert_each_key_is_in_its_shard(member: &Shards<Counters>) {
 }
 
 #[test]
+#[ignore = "long"]
 fn eight_shards_become_32_with_each_key_in_its_place_once() {
     let backup = backup();
     for is_in_parts in [false, true] {
@@ -80,7 +83,6 @@ fn eight_shards_become_32_with_each_key_in_its_place_once() {
 }
 
 /// It has no `retain`.
-#[derive(Clone)]
 struct Indivisible;
 
 impl StateMachine for Indivisible {
@@ -110,7 +112,8 @@ fn the_keys_are_dropped_at_the_first_start_whose_program_can_do_that() {
     let site = Site::new(1);
     restore(site.dir(0), &config(&site, 0), split_backup(backup(), 32).expect("a multiple"))
         .expect("a backup");
-    let refused = open(&site, 0, Indivisible).expect_err("no `retain`");
+    let indivisible = |_, _: &Path| Ok(ErasedShard::shard(Indivisible));
+    let refused = Shards::open(site.dir(0), config(&site, 0), SPLIT, indivisible).expect_err("no `retain`");
     assert!(matches!(&refused, Failure::Layout(cause) if cause.contains("`Sharded::retain`")), "{refused}");
     let interrupted =
         open(&site, 0, Counters { is_interrupted: true, ..Counters::default() }).expect("a member");

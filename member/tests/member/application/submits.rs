@@ -37,6 +37,7 @@ fn a_counter_is_exact_while_its_leaders_crash() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_counter_is_exact_at_a_member_without_a_replica_while_the_leaders_crash() {
     let mut cluster = start_sharded(4, Layout::spread(1, 3));
     cluster.member(0).of("a").submit("b").wait().expect("a write");

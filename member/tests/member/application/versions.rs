@@ -60,6 +60,7 @@ fn members_are_upgraded_rolled_back_while_the_version_is_held_and_refused_after_
 }
 
 #[test]
+#[ignore = "long"]
 fn each_shard_has_the_version_that_the_caller_has_seen() {
     let mut cluster = start_sharded(4, Layout::spread(4, 3));
     let counts = |member: &Shards<Counters>, name: &str| {

@@ -131,6 +131,7 @@ fn a_directory_that_lacks_a_part_is_damaged_until_that_is_back() {
 }
 
 #[test]
+#[ignore = "long"]
 fn both_kinds_of_member_log_a_failure_once_and_an_orderly_stop_never() {
     for (has_shards, fails) in [(false, false), (false, true), (true, false), (true, true)] {
         let site = Site::new(1);

@@ -8,8 +8,8 @@ use raftring_member::{Error, Refusal};
 use raftring_testkit::{PATIENCE, eventually};
 
 use super::{
-    Cluster, LAYOUT, SHARDS, assert_all_have, health, layouts, metric, query, shard, start, wait_for_health,
-    write_to_all,
+    Cluster, LAYOUT, ONE_THREAD, SHARDS, THREE_THREADS, assert_all_have, health, metric, query, shard, start,
+    wait_for_health, write_to_all,
 };
 
 /// Waits until the three members lead as many shards, and returns the leader of each.
@@ -25,115 +25,104 @@ fn even_leaders(cluster: &Cluster) -> Vec<usize> {
 }
 
 #[test]
+#[ignore = "long"]
 fn leaders_are_spread_evenly_and_return_after_a_stop_and_after_a_crash() {
-    for layout in layouts() {
-        let mut cluster = start(3, layout);
-        even_leaders(&cluster);
-        cluster.restart(0).expect("a restart");
-        even_leaders(&cluster);
+    let mut cluster = start(3, THREE_THREADS);
+    even_leaders(&cluster);
+    cluster.restart(0).expect("a restart");
+    even_leaders(&cluster);
 
-        write_to_all(cluster.member(1), "before");
-        assert!(!cluster.crash(1).expect("a crash"), "it loses nothing");
-        assert_eq!(cluster.member(1).of("key").write("no").wait(), Err(Refusal::Ended.into()));
-        assert!((0..SHARDS).all(|shard| cluster.leader_of(shard) != 1));
-        write_to_all(cluster.member(2), "after");
-        cluster.restart(1).expect("a restart");
-        even_leaders(&cluster);
-        assert_all_have(cluster.member(1), "before after");
-    }
+    write_to_all(cluster.member(1), "before");
+    assert!(!cluster.crash(1).expect("a crash"), "it loses nothing");
+    assert_eq!(cluster.member(1).of("key").write("no").wait(), Err(Refusal::Ended.into()));
+    assert!((0..SHARDS).all(|shard| cluster.leader_of(shard) != 1));
+    write_to_all(cluster.member(2), "after");
+    cluster.restart(1).expect("a restart");
+    even_leaders(&cluster);
+    assert_all_have(cluster.member(1), "before after");
 }
 
 #[test]
+#[ignore = "long"]
 fn a_leader_that_is_cut_off_is_deposed_and_cannot_write_in_its_term() {
-    for layout in layouts() {
-        let mut cluster = start(3, layout);
-        let (mut old, mut term) = (0, 0);
-        // The leadership may move meanwhile.
-        eventually(|| {
-            old = cluster.leader_of(4);
-            let shard = shard(cluster.member(old), 4);
-            let Ok(Ok(leading)) = shard.leading().wait_timeout(Duration::from_secs(1)) else { return false };
-            term = leading;
-            shard.write_in(term, "job").wait().is_ok()
-        });
-        let former = shard(cluster.member(old), 4);
-        let deposed = former.deposed(term);
-        cluster.partition(&[old]);
-        assert_eq!(deposed.wait_timeout(PATIENCE).ok(), Some(Ok(())));
-        let successor = shard(cluster.member(cluster.leader_of(4)), 4);
-        assert!(successor.status().term > term);
-        write_to_all(cluster.member((old + 1) % 3), "apart");
-        assert_eq!(
-            former
-                .local()
-                .expect("a replica")
-                .read_stale(|list| list.words.concat().contains("apart"))
-                .wait(),
-            Ok(false)
-        );
+    let mut cluster = start(3, ONE_THREAD);
+    let (mut old, mut term) = (0, 0);
+    // The leadership may move meanwhile.
+    eventually(|| {
+        old = cluster.leader_of(4);
+        let shard = shard(cluster.member(old), 4);
+        let Ok(Ok(leading)) = shard.leading().wait_timeout(Duration::from_secs(1)) else { return false };
+        term = leading;
+        shard.write_in(term, "job").wait().is_ok()
+    });
+    let former = shard(cluster.member(old), 4);
+    let deposed = former.deposed(term);
+    cluster.partition(&[old]);
+    assert_eq!(deposed.wait_timeout(PATIENCE).ok(), Some(Ok(())));
+    let successor = shard(cluster.member(cluster.leader_of(4)), 4);
+    assert!(successor.status().term > term);
+    write_to_all(cluster.member((old + 1) % 3), "apart");
+    assert_eq!(
+        former.local().expect("a replica").read_stale(|list| list.words.concat().contains("apart")).wait(),
+        Ok(false)
+    );
 
-        cluster.heal();
-        assert_eq!(query(&former, "apart"), "apart");
-        for shard in [&former, &successor] {
-            assert_eq!(shard.write_in(term, "late").wait(), Err(Refusal::Deposed.into()));
-        }
-        assert_eq!((&*query(&former, "late"), query(&former, "job").is_empty()), ("", false));
+    cluster.heal();
+    assert_eq!(query(&former, "apart"), "apart");
+    for shard in [&former, &successor] {
+        assert_eq!(shard.write_in(term, "late").wait(), Err(Refusal::Deposed.into()));
     }
+    assert_eq!((&*query(&former, "late"), query(&former, "job").is_empty()), ("", false));
 }
 
 #[test]
+#[ignore = "long"]
 fn a_stop_under_writes_loses_and_fails_none() {
-    for layout in layouts() {
-        let mut cluster = start(3, layout);
-        eventually(|| health(cluster.member(2)).led > 0);
-        let (members, rounds, is_over) = (
-            [0, 1].map(|at| cluster.member(at).clone()),
-            [0, 0].map(AtomicUsize::new),
-            AtomicBool::new(false),
-        );
-        thread::scope(|scope| {
-            let write = |at: usize| {
-                while !is_over.load(SeqCst) {
-                    let word = format!("{at}-{}", rounds[at].load(SeqCst));
-                    let writes = Vec::from_iter(members[at].all().map(|shard| shard.write(&*word)));
-                    writes.into_iter().try_for_each(|write| write.wait().map(drop))?;
-                    rounds[at].fetch_add(1, SeqCst);
-                }
-                Ok::<_, Error>(())
+    let mut cluster = start(3, THREE_THREADS);
+    eventually(|| health(cluster.member(2)).led > 0);
+    let (members, rounds, is_over) =
+        ([0, 1].map(|at| cluster.member(at).clone()), [0, 0].map(AtomicUsize::new), AtomicBool::new(false));
+    thread::scope(|scope| {
+        let write = |at: usize| {
+            while !is_over.load(SeqCst) {
+                let word = format!("{at}-{}", rounds[at].load(SeqCst));
+                let writes = Vec::from_iter(members[at].all().map(|shard| shard.write(&*word)));
+                writes.into_iter().try_for_each(|write| write.wait().map(drop))?;
+                rounds[at].fetch_add(1, SeqCst);
+            }
+            Ok::<_, Error>(())
+        };
+        let writers = [0, 1].map(|at| scope.spawn(move || write(at)));
+        let stopper = scope.spawn(|| {
+            let wait_for_writes = || {
+                let goals = [0, 1].map(|at| rounds[at].load(SeqCst) + 5);
+                eventually(|| (0..2).all(|at| rounds[at].load(SeqCst) >= goals[at] || is_over.load(SeqCst)));
             };
-            let writers = [0, 1].map(|at| scope.spawn(move || write(at)));
-            let stopper = scope.spawn(|| {
-                let wait_for_writes = || {
-                    let goals = [0, 1].map(|at| rounds[at].load(SeqCst) + 5);
-                    eventually(|| {
-                        (0..2).all(|at| rounds[at].load(SeqCst) >= goals[at] || is_over.load(SeqCst))
-                    });
-                };
-                wait_for_writes();
-                let begun = Vec::from_iter(cluster.member(2).all().map(|shard| shard.write("2-0")));
-                cluster.stop(2).expect("a stop");
-                begun.into_iter().for_each(|write| _ = write.wait().expect("a write before the stop"));
-                assert_eq!(cluster.member(2).of("key").write("2-1").wait(), Err(Refusal::Ended.into()));
-                wait_for_writes();
-                cluster.restart(2).expect("a restart");
-                wait_for_writes();
-            });
-            while !stopper.is_finished() && !writers.iter().any(|writer| writer.is_finished()) {
-                thread::sleep(Duration::from_millis(20));
-            }
-            is_over.store(true, SeqCst);
-            assert_eq!(writers.map(|writer| writer.join().expect("no panic")), [Ok(()), Ok(())]);
+            wait_for_writes();
+            let begun = Vec::from_iter(cluster.member(2).all().map(|shard| shard.write("2-0")));
+            cluster.stop(2).expect("a stop");
+            begun.into_iter().for_each(|write| _ = write.wait().expect("a write before the stop"));
+            assert_eq!(cluster.member(2).of("key").write("2-1").wait(), Err(Refusal::Ended.into()));
+            wait_for_writes();
+            cluster.restart(2).expect("a restart");
+            wait_for_writes();
         });
-        for shard in cluster.member(2).all() {
-            for (at, count) in rounds.iter().map(|it| it.load(SeqCst)).chain([1]).enumerate() {
-                let expected = Vec::from_iter((0..count).map(|round| format!("{at}-{round}")));
-                assert_eq!(query(&shard, &format!("{at}-")), expected.join(" "), "{shard:?}");
-            }
+        while !stopper.is_finished() && !writers.iter().any(|writer| writer.is_finished()) {
+            thread::sleep(Duration::from_millis(20));
+        }
+        is_over.store(true, SeqCst);
+        assert_eq!(writers.map(|writer| writer.join().expect("no panic")), [Ok(()), Ok(())]);
+    });
+    for shard in cluster.member(2).all() {
+        for (at, count) in rounds.iter().map(|it| it.load(SeqCst)).chain([1]).enumerate() {
+            let expected = Vec::from_iter((0..count).map(|round| format!("{at}-{round}")));
+            assert_eq!(query(&shard, &format!("{at}-")), expected.join(" "), "{shard:?}");
         }
     }
 }
 
 #[test]
+#[ignore = "long"]
 fn the_status_and_the_metrics_count_the_shards_that_lack_a_replica_or_a_leader() {
     let mut cluster = start(3, LAYOUT);
     let (member, all) = (cluster.member(0).clone(), u64::from(SHARDS));

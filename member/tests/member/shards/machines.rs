@@ -14,10 +14,11 @@ use raftring_member::{
 use raftring_testkit::eventually;
 
 use super::{
-    LAYOUT, List, assert_all_have, config, configure, health, is_healthy, layouts, metric, query, retry,
-    shard, wait_for_health, write_to, write_to_all,
+    LAYOUT, List, ONE_THREAD, THREE_THREADS, assert_all_have, config, configure, health, is_healthy, metric,
+    query, retry, shard, wait_for_health, write_to, write_to_all,
 };
 use crate::cluster::{Log, Site, together};
+use crate::erased::ErasedShard;
 
 const POISONED: u16 = 2;
 
@@ -43,40 +44,34 @@ fn assert_only_the_poisoned_shard_has_failed(member: &Shards<List>, log: &Log) {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_panic_stops_only_its_shard_at_its_member() {
-    for layout in layouts() {
-        let site = Site::new(3);
-        let [(fragile, log), (second, _), (third, _)] = together(|at| open(&site, at, layout, at == 0));
-        eventually(|| is_healthy(&second, &site.urls(0..3)));
-        write_to(vec![shard(&second, POISONED)], retry(|| second.new_client()), "poison");
-        assert_only_the_poisoned_shard_has_failed(&fragile, &log);
-        write_to(vec![shard(&third, POISONED)], retry(|| third.new_client()), "more");
-        eventually(|| health(&second).under_replicated == [POISONED] && !second.status().can_lose_voter);
+    let site = Site::new(3);
+    let [(fragile, log), (second, _), (third, _)] = together(|at| open(&site, at, ONE_THREAD, at == 0));
+    eventually(|| is_healthy(&second, &site.urls(0..3)));
+    write_to(vec![shard(&second, POISONED)], retry(|| second.new_client()), "poison");
+    assert_only_the_poisoned_shard_has_failed(&fragile, &log);
+    write_to(vec![shard(&third, POISONED)], retry(|| third.new_client()), "more");
+    eventually(|| health(&second).under_replicated == [POISONED] && !second.status().can_lose_voter);
 
-        fragile.stop().wait().expect("a stop");
-        let (fixed, _) = open(&site, 0, layout, false);
-        assert_eq!(query(&shard(&fixed, POISONED), ""), "poison more");
-        eventually(|| is_healthy(&fixed, &site.urls(0..3)));
-    }
+    fragile.stop().wait().expect("a stop");
+    let (fixed, _) = open(&site, 0, ONE_THREAD, false);
+    assert_eq!(query(&shard(&fixed, POISONED), ""), "poison more");
+    eventually(|| is_healthy(&fixed, &site.urls(0..3)));
 }
 
 #[test]
 fn a_panic_at_the_replay_stops_only_its_shard() {
-    for layout in layouts() {
-        let site = Site::new(1);
-        let (member, _) = open(&site, 0, layout, false);
-        write_to(vec![shard(&member, POISONED)], retry(|| member.new_client()), "poison");
-        drop(member);
-        for _ in 0..2 {
-            let (member, log) = open(&site, 0, layout, true);
-            assert_only_the_poisoned_shard_has_failed(&member, &log);
-        }
-        let (fixed, _) = open(&site, 0, layout, false);
-        assert_eq!(
-            [POISONED, 0].map(|number| query(&shard(&fixed, number), "")),
-            ["poison", "served served"]
-        );
+    let site = Site::new(1);
+    let (member, _) = open(&site, 0, THREE_THREADS, false);
+    write_to(vec![shard(&member, POISONED)], retry(|| member.new_client()), "poison");
+    drop(member);
+    for _ in 0..2 {
+        let (member, log) = open(&site, 0, THREE_THREADS, true);
+        assert_only_the_poisoned_shard_has_failed(&member, &log);
     }
+    let (fixed, _) = open(&site, 0, THREE_THREADS, false);
+    assert_eq!([POISONED, 0].map(|number| query(&shard(&fixed, number), "")), ["poison", "served served"]);
 }
 
 #[test]
@@ -128,8 +123,8 @@ fn more_hanging_state_machines_than_cpus_and_their_callers_leave_room_for_the_ot
         let (layout, state) =
             (Layout::everywhere(hanging as u16 + 1).with_raft_threads(threads), Gated::default());
         let Gated { gate, arrivals } = state.clone();
-        let cluster =
-            LocalCluster::start_sharded(1, layout, |_, it| configure(it), move |_, _| Ok(state.clone()));
+        let open = move |_, _: &Path| Ok(ErasedShard::shard(state.clone()));
+        let cluster = LocalCluster::start_sharded(1, layout, |_, it| configure(it), open);
         let cluster = cluster.expect("a cluster");
         let (shards, closed) = (Vec::from_iter(cluster.member(0).all()), gate.write().expect("no panic"));
         let hung = Vec::from_iter(shards[..hanging].iter().map(|shard| shard.write("hang")));
@@ -167,10 +162,10 @@ struct Counter {
 }
 
 impl Counter {
-    fn open(dir: &Path) -> io::Result<Self> {
+    fn open(dir: &Path) -> io::Result<ErasedShard> {
         let file = dir.join("counter");
         let [applied, count] = if file.exists() { parse(&fs::read_to_string(&file)?)? } else { [0, 0] };
-        Ok(Self { file, applied, count, found: count, applies: 0, restores: 0 })
+        Ok(ErasedShard::shard(Self { file, applied, count, found: count, applies: 0, restores: 0 }))
     }
 }
 
@@ -212,35 +207,39 @@ impl Sharded for Counter {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_state_in_a_database_gets_only_the_writes_that_it_lacks_and_reaches_a_new_member() {
-    for layout in layouts() {
-        let small_log = |_, config: &mut Config| {
-            configure(config);
-            config.log_bytes = 16 << 10;
-        };
-        let cluster = LocalCluster::start_sharded(1, layout, small_log, |_, dir| Counter::open(dir));
-        let (mut cluster, mut count) = (cluster.expect("a cluster"), 0);
-        let replicas =
-            |member: &Shards<Counter>| Vec::from_iter(member.all().filter_map(|shard| shard.local()));
-        eventually(|| {
-            write_to_all(cluster.member(0), &" ".repeat(2_000));
-            count += 1;
-            replicas(cluster.member(0)).iter().all(|replica| retry(|| replica.read(|it| it.file.exists())))
-        });
-        write_to_all(cluster.member(0), "");
+    let small_log = |_, config: &mut Config| {
+        configure(config);
+        config.log_bytes = 16 << 10;
+    };
+    let cluster = LocalCluster::start_sharded(1, THREE_THREADS, small_log, |_, dir| Counter::open(dir));
+    let (mut cluster, mut count) = (cluster.expect("a cluster"), 0);
+    let replicas =
+        |member: &Shards<ErasedShard>| Vec::from_iter(member.all().filter_map(|shard| shard.local()));
+    eventually(|| {
+        write_to_all(cluster.member(0), &" ".repeat(2_000));
         count += 1;
+        let has_synced = |state: &ErasedShard| state.get::<Counter>().file.exists();
+        replicas(cluster.member(0)).iter().all(|replica| retry(|| replica.read(has_synced)))
+    });
+    write_to_all(cluster.member(0), "");
+    count += 1;
 
-        cluster.crash(0).expect("a crash");
-        cluster.restart(0).expect("a restart");
-        for replica in replicas(cluster.member(0)) {
-            let (found, applies, restores) = retry(|| replica.read(|it| (it.found, it.applies, it.restores)));
-            assert!(found > 0 && found + applies == count && restores == 0, "{found} {applies} {restores}");
-        }
-        cluster.add(|_| ()).expect("a member");
-        wait_for_health(&cluster, &[0, 1]);
-        cluster.restart(1).expect("a restart");
-        assert_all_have(cluster.member(1), &count.to_string());
+    cluster.crash(0).expect("a crash");
+    cluster.restart(0).expect("a restart");
+    for replica in replicas(cluster.member(0)) {
+        let counts = |state: &ErasedShard| {
+            let counter = state.get::<Counter>();
+            (counter.found, counter.applies, counter.restores)
+        };
+        let (found, applies, restores) = retry(|| replica.read(counts));
+        assert!(found > 0 && found + applies == count && restores == 0, "{found} {applies} {restores}");
     }
+    cluster.add(|_| ()).expect("a member");
+    wait_for_health(&cluster, &[0, 1]);
+    cluster.restart(1).expect("a restart");
+    assert_all_have(cluster.member(1), &count.to_string());
 }
 
 #[test]

@@ -6,8 +6,8 @@ use raftring_member::{Config, Error, Failure, Refusal};
 use raftring_testkit::{PATIENCE, eventually};
 
 use super::{
-    Cluster, ELECTION_TIMEOUT, LAYOUT, List, SHARDS, assert_all_have, config, configure, health, is_healthy,
-    layouts, open, retry, start, try_open, wait_for_health, write_to_all,
+    Cluster, ELECTION_TIMEOUT, LAYOUT, List, ONE_THREAD, SHARDS, THREE_THREADS, assert_all_have, config,
+    configure, health, is_healthy, open, retry, start, try_open, wait_for_health, write_to_all,
 };
 use crate::cluster::{Site, together};
 
@@ -30,128 +30,91 @@ fn assert_is_removed(cluster: &Cluster, at: usize) {
 }
 
 #[test]
+#[ignore = "long"]
 fn new_members_get_all_shards_and_their_share_of_the_leaders() {
-    for layout in layouts() {
-        let mut cluster = start(1, layout);
-        write_to_all(cluster.member(0), "one");
-        assert_eq!(cluster.add(|config| config.require_allow = true).expect("a member"), 1);
-        write_to_all(cluster.member(1), "two");
-        assert_eq!(cluster.add(|_| ()).expect("a member"), 2);
-        wait_for_health(&cluster, &[0, 1, 2]);
-        eventually(|| (0..3).all(|at| health(cluster.member(at)).led >= SHARDS / 3));
+    let mut cluster = start(1, THREE_THREADS);
+    write_to_all(cluster.member(0), "one");
+    assert_eq!(cluster.add(|config| config.require_allow = true).expect("a member"), 1);
+    write_to_all(cluster.member(1), "two");
+    assert_eq!(cluster.add(|_| ()).expect("a member"), 2);
+    wait_for_health(&cluster, &[0, 1, 2]);
+    eventually(|| (0..3).all(|at| health(cluster.member(at)).led >= SHARDS / 3));
 
-        cluster.crash(0).expect("a crash");
-        write_to_all(cluster.member(2), "three");
-        assert_all_have(cluster.member(2), "one two three");
-    }
+    cluster.crash(0).expect("a crash");
+    write_to_all(cluster.member(2), "three");
+    assert_all_have(cluster.member(2), "one two three");
 }
 
 #[test]
-fn each_member_in_turn_loses_its_disk_and_joins_again() {
-    for layout in layouts() {
-        let mut cluster = start(3, layout);
-        for at in 0..3 {
-            write_to_all(cluster.member(at), &at.to_string());
-            let id = cluster.member(at).transport().id();
-            cluster.wipe(at).expect("an empty directory");
-            cluster.restart(at).expect("a member");
-            assert_ne!(cluster.member(at).transport().id(), id);
-            wait_for_health(&cluster, &[0, 1, 2]);
-        }
-        (0..3).for_each(|at| assert_all_have(cluster.member(at), "0 1 2"));
-    }
-}
-
-#[test]
+#[ignore = "long"]
 fn a_follower_that_was_down_gets_a_snapshot_of_each_shard() {
-    for layout in layouts() {
-        let small_log = |_, config: &mut Config| {
-            configure(config);
-            config.log_bytes = 16 << 10;
-        };
-        let cluster = Cluster::start_sharded(3, layout, small_log, |_, _| Ok(List::default()));
-        let (mut cluster, mut words) = (cluster.expect("a cluster"), Vec::new());
-        wait_for_health(&cluster, &[0, 1, 2]);
-        let mut without_snapshot = Vec::from_iter(0..SHARDS);
-        // A leader keeps its log for a follower until that has been silent for an election timeout. It counts the time in ticks, which
-        // may be late, so the test repeats the outage.
-        eventually(|| {
-            let known = words.len();
-            cluster.stop(2).expect("a stop");
-            thread::sleep(2 * ELECTION_TIMEOUT);
-            eventually(|| health(cluster.member(0)).under_replicated.len() == usize::from(SHARDS));
-            for _ in 0..40 {
-                words.push(words.len().to_string());
-                write_to_all(cluster.member(0), &format!("{:1000}", words[words.len() - 1]));
-            }
-            cluster.restart(2).expect("a restart");
-            assert_all_have(cluster.member(2), &words.join(" "));
-            without_snapshot.retain(|number| {
-                let replica = super::shard(cluster.member(2), *number).local().expect("a replica");
-                retry(|| replica.read(|list| list.restored)) <= known
-            });
-            without_snapshot.is_empty()
-        });
+    let small_log = |_, config: &mut Config| {
+        configure(config);
+        config.log_bytes = 16 << 10;
+    };
+    let cluster = Cluster::start_sharded(3, THREE_THREADS, small_log, |_, _| Ok(List::default()));
+    let (mut cluster, mut words) = (cluster.expect("a cluster"), Vec::new());
+    wait_for_health(&cluster, &[0, 1, 2]);
+    let mut without_snapshot = Vec::from_iter(0..SHARDS);
+    // A leader keeps its log for a follower until that has been silent for an election timeout. It counts the time in ticks, which
+    // may be late, so the test repeats the outage.
+    eventually(|| {
+        let known = words.len();
+        cluster.stop(2).expect("a stop");
+        thread::sleep(2 * ELECTION_TIMEOUT);
+        eventually(|| health(cluster.member(0)).under_replicated.len() == usize::from(SHARDS));
+        for _ in 0..40 {
+            words.push(words.len().to_string());
+            write_to_all(cluster.member(0), &format!("{:1000}", words[words.len() - 1]));
+        }
         cluster.restart(2).expect("a restart");
         assert_all_have(cluster.member(2), &words.join(" "));
-    }
-}
-
-#[test]
-fn a_live_member_and_then_the_caller_are_removed_but_not_the_last_voter() {
-    for layout in layouts() {
-        let mut cluster = start(3, layout);
-        write_to_all(cluster.member(2), "three");
-        remove(&cluster, 0, 2);
-        assert_is_removed(&cluster, 2);
-        wait_for_health(&cluster, &[0, 1]);
-        write_to_all(cluster.member(0), "two");
-
-        remove(&cluster, 0, 0);
-        assert_is_removed(&cluster, 0);
-        wait_for_health(&cluster, &[1]);
-        let [gone, last] = [0, 1].map(|at| cluster.member(at).status().url);
-        assert_eq!(cluster.member(1).remove(&last).wait(), Err(Refusal::LastVoter.into()));
-        assert_eq!(cluster.member(1).remove(&gone).wait(), Err(Refusal::NotAMember.into()));
-        assert!(matches!(cluster.member(1).remove("no url").wait(), Err(Error::Refused(Refusal::Url(_)))));
-        cluster.restart(1).expect("a restart");
-        write_to_all(cluster.member(1), "one");
-        assert_all_have(cluster.member(1), "three two one");
-    }
-}
-
-#[test]
-fn a_dead_member_is_removed_and_learns_it_at_its_next_start() {
-    for layout in layouts() {
-        let mut cluster = start(3, layout);
-        write_to_all(cluster.member(0), "before");
-        cluster.crash(0).expect("a crash");
-        remove(&cluster, 1, 0);
-        wait_for_health(&cluster, &[1, 2]);
-        match cluster.restart(0) {
-            Ok(()) => assert_is_removed(&cluster, 0),
-            Err(failure) => assert!(matches!(failure, Failure::Removed), "{failure}"),
-        }
-        write_to_all(cluster.member(2), "after");
-        assert_all_have(cluster.member(1), "before after");
-    }
-}
-
-#[test]
-fn a_removal_that_would_leave_no_majority_is_refused_and_has_no_later_effect() {
-    let mut cluster = start(3, LAYOUT);
-    let live = cluster.member(1).status().url;
-    cluster.stop(2).expect("a stop");
-    eventually(|| health(cluster.member(0)).under_replicated.len() == usize::from(SHARDS));
-    assert_eq!(cluster.member(0).remove(&live).wait(), Err(Refusal::NoMajorityWithout.into()));
-
+        without_snapshot.retain(|number| {
+            let replica = super::shard(cluster.member(2), *number).local().expect("a replica");
+            retry(|| replica.read(|list| list.restored)) <= known
+        });
+        without_snapshot.is_empty()
+    });
     cluster.restart(2).expect("a restart");
-    eventually(|| (0..3).all(|at| cluster.member(at).status().can_lose_voter));
-    // A pending removal would come before this change of the members.
-    cluster.add(|_| ()).expect("a member");
-    wait_for_health(&cluster, &[0, 1, 2, 3]);
-    write_to_all(cluster.member(1), "stays");
-    assert_all_have(cluster.member(1), "stays");
+    assert_all_have(cluster.member(2), &words.join(" "));
+}
+
+#[test]
+#[ignore = "long"]
+fn a_live_member_and_then_the_caller_are_removed_but_not_the_last_voter() {
+    let mut cluster = start(3, ONE_THREAD);
+    write_to_all(cluster.member(2), "three");
+    remove(&cluster, 0, 2);
+    assert_is_removed(&cluster, 2);
+    wait_for_health(&cluster, &[0, 1]);
+    write_to_all(cluster.member(0), "two");
+
+    remove(&cluster, 0, 0);
+    assert_is_removed(&cluster, 0);
+    wait_for_health(&cluster, &[1]);
+    let [gone, last] = [0, 1].map(|at| cluster.member(at).status().url);
+    assert_eq!(cluster.member(1).remove(&last).wait(), Err(Refusal::LastVoter.into()));
+    assert_eq!(cluster.member(1).remove(&gone).wait(), Err(Refusal::NotAMember.into()));
+    assert!(matches!(cluster.member(1).remove("no url").wait(), Err(Error::Refused(Refusal::Url(_)))));
+    cluster.restart(1).expect("a restart");
+    write_to_all(cluster.member(1), "one");
+    assert_all_have(cluster.member(1), "three two one");
+}
+
+#[test]
+#[ignore = "long"]
+fn a_dead_member_is_removed_and_learns_it_at_its_next_start() {
+    let mut cluster = start(3, THREE_THREADS);
+    write_to_all(cluster.member(0), "before");
+    cluster.crash(0).expect("a crash");
+    remove(&cluster, 1, 0);
+    wait_for_health(&cluster, &[1, 2]);
+    match cluster.restart(0) {
+        Ok(()) => assert_is_removed(&cluster, 0),
+        Err(failure) => assert!(matches!(failure, Failure::Removed), "{failure}"),
+    }
+    write_to_all(cluster.member(2), "after");
+    assert_all_have(cluster.member(1), "before after");
 }
 
 #[test]

@@ -9,6 +9,7 @@ mod processes;
 mod released;
 mod released_0_4;
 mod released_0_5;
+mod released_0_6;
 mod restores;
 mod shared_database;
 mod spread;
@@ -27,6 +28,8 @@ use crate::cluster::Site;
 /// No multiple of the members or of the raft threads.
 const SHARDS: u16 = 7;
 const LAYOUT: Layout = Layout::everywhere(SHARDS);
+const ONE_THREAD: Layout = LAYOUT.with_raft_threads(1);
+const THREE_THREADS: Layout = LAYOUT.with_raft_threads(3);
 const ELECTION_TIMEOUT: Duration = Duration::from_millis(500);
 
 type Cluster = LocalCluster<List, Shards<List>>;
@@ -73,14 +76,6 @@ impl Sharded for List {
         let words = self.words.iter().filter(|word| word.as_bytes().starts_with(query));
         Vec::from_iter(words.map(String::as_str)).join(" ").into()
     }
-}
-
-/// With one raft thread, and with three. The output of a failed test names the last.
-fn layouts() -> impl Iterator<Item = Layout> {
-    [1, 3]
-        .into_iter()
-        .map(|threads| LAYOUT.with_raft_threads(threads))
-        .inspect(|layout| println!("{layout:?}"))
 }
 
 fn configure(config: &mut Config) {

@@ -26,6 +26,7 @@ fn ask(member: &mut Example, line: &str) -> String {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_example_has_under_40_lines_and_keeps_its_names_through_kills_and_a_lost_disk() {
     assert!(include_str!("../../../examples/names/program.rs").lines().count() < 40);
     let site = Site::new(3);

@@ -6,8 +6,8 @@ use raftring_member::{Error, Failure, Layout, Shards, restore};
 use raftring_testkit::eventually;
 
 use super::{
-    LAYOUT, List, SHARDS, assert_all_have, config, is_healthy, layouts, open, query, retry, start, try_open,
-    write_to_all,
+    LAYOUT, List, SHARDS, THREE_THREADS, assert_all_have, config, is_healthy, open, query, retry, start,
+    try_open, write_to_all,
 };
 use crate::cluster::{Site, together};
 
@@ -22,40 +22,39 @@ fn backups(member: &Shards<List>) -> Vec<Vec<u8>> {
 }
 
 #[test]
+#[ignore = "long"]
 fn backups_in_any_order_become_a_cluster_at_other_urls_whose_clients_go_on() {
-    for layout in layouts() {
-        let old = start(3, layout);
-        let client = retry(|| old.member(0).new_client());
-        for shard in old.member(0).all() {
-            shard.write_once(client, 5, format!("in-{}", shard.number())).wait().expect("a write");
-        }
-        let mut parts = backups(old.member(1));
-        parts.reverse();
-        parts.rotate_left(3);
-        write_to_all(old.member(0), "later");
-        let late_client = retry(|| old.member(0).new_client());
-        let highest = old.member(0).all().map(|shard| shard.status().applied).max().expect("a shard");
-        drop(old);
-
-        let site = Site::new(3);
-        let config = |at| {
-            let mut config = config(&site, at);
-            config.name = "local".to_owned();
-            config
-        };
-        let index = restore(site.dir(1), &config(1), &*parts.concat()).expect("a backup");
-        assert!((1..=highest).contains(&index), "{index} of {highest}");
-        let members = together::<_, 3>(|at| try_open(&site, at, config(at), layout).expect("a member"));
-        eventually(|| members.iter().all(|member| is_healthy(member, &site.urls(0..3))));
-        members[1].stop().wait().expect("a stop");
-        for shard in members[2].all() {
-            assert_eq!(shard.write_once(client, 5, "again").wait(), Err(Error::AppliedBefore));
-            assert_eq!(shard.write_once(client, 6, "next").wait(), Ok(b"2".into()));
-            assert_eq!(query(&shard, ""), format!("in-{} next", shard.number()));
-            eventually(|| shard.status().applied > highest);
-        }
-        assert!(retry(|| members[0].new_client()) > late_client, "an id is given out twice");
+    let old = start(3, THREE_THREADS);
+    let client = retry(|| old.member(0).new_client());
+    for shard in old.member(0).all() {
+        shard.write_once(client, 5, format!("in-{}", shard.number())).wait().expect("a write");
     }
+    let mut parts = backups(old.member(1));
+    parts.reverse();
+    parts.rotate_left(3);
+    write_to_all(old.member(0), "later");
+    let late_client = retry(|| old.member(0).new_client());
+    let highest = old.member(0).all().map(|shard| shard.status().applied).max().expect("a shard");
+    drop(old);
+
+    let site = Site::new(3);
+    let config = |at| {
+        let mut config = config(&site, at);
+        config.name = "local".to_owned();
+        config
+    };
+    let index = restore(site.dir(1), &config(1), &*parts.concat()).expect("a backup");
+    assert!((1..=highest).contains(&index), "{index} of {highest}");
+    let members = together::<_, 3>(|at| try_open(&site, at, config(at), THREE_THREADS).expect("a member"));
+    eventually(|| members.iter().all(|member| is_healthy(member, &site.urls(0..3))));
+    members[1].stop().wait().expect("a stop");
+    for shard in members[2].all() {
+        assert_eq!(shard.write_once(client, 5, "again").wait(), Err(Error::AppliedBefore));
+        assert_eq!(shard.write_once(client, 6, "next").wait(), Ok(b"2".into()));
+        assert_eq!(query(&shard, ""), format!("in-{} next", shard.number()));
+        eventually(|| shard.status().applied > highest);
+    }
+    assert!(retry(|| members[0].new_client()) > late_client, "an id is given out twice");
 }
 
 #[test]

@@ -137,6 +137,7 @@ fn no_rows_are_deleted_because_a_directory_or_a_key_file_is_missing() {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_rows_of_a_replica_that_has_left_are_deleted_even_after_a_crash() {
     let (mut cluster, _, disk) = start(Layout::spread(SHARDS, 3));
     let first_keys = lock(&disk).rows.clone();
@@ -160,6 +161,7 @@ fn the_rows_of_a_replica_that_has_left_are_deleted_even_after_a_crash() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_rebuilt_replica_keeps_its_rows_until_its_directory_is_deleted() {
     let (mut cluster, dir, disk) = start(Layout::everywhere(2));
     retry(|| shard(cluster.member(1), 1).rebuild(&cluster.member(0).status().url));

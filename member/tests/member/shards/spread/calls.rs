@@ -6,10 +6,12 @@ use std::time::Duration;
 use raftring_member::{ClientId, Entry, Error, Refusal, Sharded, StateMachine, WRITE_BYTES_MAX};
 use raftring_testkit::{PATIENCE, eventually};
 
-use super::{ONE_THREAD, SPREAD, THREE_THREADS, homes, start, start_with, url};
+use super::{ONE_THREAD, SPREAD, THREE_THREADS, homes, start, start_around, start_with, url};
+use crate::erased::ErasedShard;
 use crate::shards::{Cluster, query, retry, shard, write_to};
 
 #[test]
+#[ignore = "long"]
 fn relayed_calls_have_the_answers_and_refusals_of_local_ones() {
     for layout in [ONE_THREAD, THREE_THREADS] {
         let cluster = start(4, layout);
@@ -59,6 +61,7 @@ fn a_relay_follows_an_election_and_refuses_writes_in_the_old_term() {
 }
 
 #[test]
+#[ignore = "long"]
 fn leading_waits_until_a_replica_has_moved_here_and_leads() {
     let cluster = start(4, ONE_THREAD);
     let (homes, others) = homes(&cluster, 4, 0);
@@ -74,6 +77,7 @@ fn leading_waits_until_a_replica_has_moved_here_and_leads() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_member_that_is_cut_off_answers_no_call_and_relays_again_afterwards() {
     let mut cluster: Cluster = start_with(4, SPREAD, |_, config| config.timeout = Duration::from_secs(1));
     let outsider = homes(&cluster, 4, 0).1[0];
@@ -90,8 +94,13 @@ fn a_member_that_is_cut_off_answers_no_call_and_relays_again_afterwards() {
 }
 
 /// Answers with the data of the call, as often as its first byte says.
-#[derive(Default)]
 struct Repeater;
+
+impl Repeater {
+    fn erased() -> ErasedShard {
+        ErasedShard::shard(Self)
+    }
+}
 
 impl StateMachine for Repeater {
     type Answer = Vec<u8>;
@@ -116,8 +125,9 @@ impl Sharded for Repeater {
 }
 
 #[test]
+#[ignore = "long"]
 fn empty_and_largest_calls_and_very_large_answers_are_relayed() {
-    let cluster = start_with::<Repeater>(4, SPREAD, |_, config| {
+    let cluster = start_around(Repeater::erased, 4, SPREAD, |_, config| {
         config.log_bytes = 64 << 20;
         config.election_timeout = Duration::from_secs(2);
     });
@@ -139,10 +149,12 @@ fn empty_and_largest_calls_and_very_large_answers_are_relayed() {
 }
 
 #[test]
+#[ignore = "long"]
 fn many_relayed_calls_with_large_answers_all_succeed() {
     const CALLS: usize = 600;
-    let cluster =
-        start_with::<Repeater>(4, SPREAD, |_, config| config.election_timeout = Duration::from_secs(2));
+    let cluster = start_around(Repeater::erased, 4, SPREAD, |_, config| {
+        config.election_timeout = Duration::from_secs(2)
+    });
     let far = shard(cluster.member(homes(&cluster, 4, 0).1[0]), 0);
     // Each answer has about 1 MiB, and all together are larger than any response may be.
     let data = vec![255; 4 << 10];

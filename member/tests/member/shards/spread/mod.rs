@@ -24,8 +24,13 @@ fn start(count: usize, layout: Layout) -> Cluster {
     start_with(count, layout, |_, _| ())
 }
 
+fn start_with(count: usize, layout: Layout, change: impl Fn(usize, &mut Config)) -> Cluster {
+    start_around(List::default, count, layout, change)
+}
+
 /// Returns when the replicas are even.
-fn start_with<S: Sharded + Default>(
+fn start_around<S: Sharded>(
+    new_state: fn() -> S,
     count: usize,
     layout: Layout,
     change: impl Fn(usize, &mut Config),
@@ -34,8 +39,8 @@ fn start_with<S: Sharded + Default>(
         configure(config);
         change(at, config);
     };
-    let cluster =
-        LocalCluster::start_sharded(count, layout, configure, |_, _| Ok(S::default())).expect("a cluster");
+    let cluster = LocalCluster::start_sharded(count, layout, configure, move |_, _| Ok(new_state()))
+        .expect("a cluster");
     wait_for_even(&cluster, 0..count);
     cluster
 }

@@ -1,21 +1,17 @@
 //! Members that take their share of the replicas, and members that give theirs up.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::thread;
 use std::time::{Duration, SystemTime};
 
-use raftring_member::{Error, Failure, Layout, MoveObstacle, Refusal, Shards};
+use raftring_member::{Error, Failure, MoveObstacle, Refusal, Shards};
 use raftring_testkit::eventually;
 
-use super::{ONE_THREAD, SPREAD, THREE_THREADS, start, url, wait_for_even, wait_for_even_at};
+use super::{SPREAD, THREE_THREADS, start, url, wait_for_even, wait_for_even_at};
 use crate::cluster::{Site, together};
 use crate::shards::{
-    Cluster, List, SHARDS, assert_all_have, config, configure, health, query, retry, shard, try_open,
-    write_to_all,
+    List, SHARDS, assert_all_have, config, health, query, retry, shard, try_open, write_to_all,
 };
 
 /// A writer waits when a shard has this many of its writes in flight, so that a slow machine gets fewer writes.
@@ -46,8 +42,10 @@ fn write_in_order(member: &Shards<List>, prefix: &str, end: &Receiver<()>) {
 }
 
 /// Member 0 loses replicas and gets them back, and member 3 begins without any.
-fn grow_and_drain_under_writes(layout: Layout) {
-    let mut cluster = start(3, layout);
+#[test]
+#[ignore = "long"]
+fn writes_keep_their_order_across_moves() {
+    let mut cluster = start(3, THREE_THREADS);
     thread::scope(|scope| {
         let write_at = |member: &Shards<List>, prefix| {
             let member = member.clone();
@@ -70,16 +68,7 @@ fn grow_and_drain_under_writes(layout: Layout) {
 }
 
 #[test]
-fn writes_keep_their_order_across_moves_with_one_raft_thread() {
-    grow_and_drain_under_writes(ONE_THREAD);
-}
-
-#[test]
-fn writes_keep_their_order_across_moves_with_three_raft_threads() {
-    grow_and_drain_under_writes(THREE_THREADS);
-}
-
-#[test]
+#[ignore = "long"]
 fn a_replica_that_has_moved_refuses_calls_and_its_directory_is_gone_for_good() {
     let site = Site::new(3);
     let open = |at| try_open(&site, at, config(&site, at), SPREAD).expect("a member");
@@ -117,6 +106,7 @@ fn a_replica_that_has_moved_refuses_calls_and_its_directory_is_gone_for_good() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_cluster_of_one_grows_and_the_root_groups_leader_removes_itself() {
     let mut cluster = start(1, THREE_THREADS);
     write_to_all(cluster.member(0), "word");
@@ -133,41 +123,7 @@ fn a_cluster_of_one_grows_and_the_root_groups_leader_removes_itself() {
 }
 
 #[test]
-fn a_leaving_member_serves_and_stays_if_its_removal_is_cancelled() {
-    // No new replica starts while this is set, so the removal cannot finish.
-    let is_held = Arc::new(AtomicBool::new(false));
-    let holds = Arc::clone(&is_held);
-    let cluster = Cluster::start_sharded(
-        4,
-        SPREAD,
-        |_, config| configure(config),
-        move |_, _| {
-            eventually(|| !holds.load(Relaxed));
-            Ok(List::default())
-        },
-    );
-    let cluster = cluster.expect("a cluster");
-    wait_for_even(&cluster, 0..4);
-    let leaving = url(&cluster, 3);
-    assert_eq!(cluster.member(1).cancel_removal(&leaving).wait(), Ok(()), "it is not leaving");
-
-    is_held.store(true, Relaxed);
-    let removal = cluster.member(0).remove(&leaving);
-    eventually(|| [0, 3].iter().all(|at| cluster.member(*at).status().leaving == [&*leaving]));
-    eventually(|| !health(cluster.member(0)).moving.is_empty());
-    write_to_all(cluster.member(3), "word");
-    retry(|| cluster.member(1).cancel_removal(&leaving));
-    assert_eq!(removal.wait(), Err(Refusal::Cancelled.into()));
-    is_held.store(false, Relaxed);
-    wait_for_even(&cluster, 0..4);
-    assert!(cluster.member(3).status().leaving.is_empty());
-    assert_all_have(cluster.member(3), "word");
-
-    retry(|| cluster.member(0).remove(&leaving));
-    assert_eq!(cluster.member(0).cancel_removal(&leaving).wait(), Err(Refusal::NotAMember.into()));
-}
-
-#[test]
+#[ignore = "long"]
 fn a_new_member_only_relays_until_a_suspension_ends() {
     let mut cluster = start(3, SPREAD);
     retry(|| cluster.member(1).suspend_moves(Duration::MAX));

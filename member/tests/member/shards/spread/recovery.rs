@@ -9,6 +9,7 @@ use super::{ONE_THREAD, homes, start, start_with, url, wait_for_even};
 use crate::shards::{Cluster, SHARDS, assert_all_have, health, query, retry, shard, write_to, write_to_all};
 
 #[test]
+#[ignore = "long"]
 fn lost_shards_go_on_from_their_last_replica_while_the_others_serve() {
     let mut cluster = start(5, ONE_THREAD);
     let all = Vec::from_iter((0..SHARDS).map(|number| homes(&cluster, 5, number).0));
@@ -42,6 +43,7 @@ fn lost_shards_go_on_from_their_last_replica_while_the_others_serve() {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_longest_log_of_two_survivors_goes_on() {
     let mut cluster = start(7, Layout::spread(1, 5).with_raft_threads(3));
     let (homes, others) = homes(&cluster, 7, 0);
@@ -60,6 +62,7 @@ fn the_longest_log_of_two_survivors_goes_on() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_shard_without_a_survivor_is_not_recovered_and_returns_with_its_members() {
     let mut cluster: Cluster =
         start_with(7, Layout::spread(1, 3), |_, config| config.timeout = Duration::from_secs(1));

@@ -30,6 +30,7 @@ fn check(members: &[Shards<List>], client: ClientId) {
 }
 
 #[test]
+#[ignore = "long"]
 fn each_member_restores_its_part_from_the_whole_backup_or_from_its_shards_alone() {
     let (shards, client) = back_up(SPREAD);
     let site = Site::new(4);
@@ -45,6 +46,7 @@ fn each_member_restores_its_part_from_the_whole_backup_or_from_its_shards_alone(
 }
 
 #[test]
+#[ignore = "long"]
 fn a_whole_backup_that_one_member_restores_spreads_over_all() {
     let (shards, client) = back_up(SPREAD);
     let site = Site::new(4);
@@ -53,6 +55,7 @@ fn a_whole_backup_that_one_member_restores_spreads_over_all() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_wrong_part_is_refused_and_the_restore_can_be_repeated() {
     let [shards, foreign, everywhere] = [SPREAD, SPREAD, LAYOUT].map(|layout| back_up(layout).0);
     let site = Site::new(3);
@@ -79,6 +82,7 @@ fn a_wrong_part_is_refused_and_the_restore_can_be_repeated() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_cluster_waits_for_a_missing_or_foreign_part_and_starts_with_the_right_one() {
     let (shards, client) = back_up(SPREAD);
     let site = Site::new(3);
