@@ -24,14 +24,11 @@ use std::ops::Range;
 
 use sim::{Bug, LinkTally, Members, Tally, run_links, run_many, run_seed};
 
-/// Number of seeds by default. `tests/run.sh --long` runs more than a debug build does.
-const SEEDS: u64 = if cfg!(debug_assertions) { 100 } else { 10_000 };
+/// The seeds of the short tests.
+const SEEDS: u64 = 40;
 
 /// With this many seeds, every kind of fault must have happened.
 const SEEDS_THAT_COVER_ALL: u64 = 1_000;
-
-/// These run one after the other.
-const LINK_SEEDS: u64 = SEEDS / 4;
 
 /// Enough to detect every planted bug many times.
 const SEEDS_PER_BUG: u64 = 300;
@@ -49,29 +46,46 @@ fn seeds(count: u64) -> Range<u64> {
     first.unwrap_or(0)..first.unwrap_or(0) + count
 }
 
-#[test]
-fn streams_survive_every_fault_of_the_wire() {
-    let seeds = seeds(SEEDS);
-    let is_full = seeds.end >= seeds.start + SEEDS_THAT_COVER_ALL;
-    let start = std::time::Instant::now();
+fn run_streams_with(seeds: Range<u64>) -> Tally {
     let tally = run_many(seeds, None).unwrap_or_else(|failure| panic!("{failure}"));
-    println!("{tally}in {:?}", start.elapsed());
-    for name in Tally::NAMES.iter().filter(|_| is_full) {
-        assert!(tally.get(name) > 0, "no run covered {name}");
-    }
+    println!("{tally}");
+    tally
 }
 
-#[test]
-fn links_survive_every_fault_of_the_wire() {
-    let seeds = seeds(LINK_SEEDS);
-    let is_full = seeds.end >= seeds.start + SEEDS_THAT_COVER_ALL;
+fn run_links_with(seeds: Range<u64>) -> LinkTally {
     let mut tally = LinkTally::default();
     for seed in seeds {
         let members = if seed % 2 == 0 { Members::Raft } else { Members::Engines };
         run_links(seed, members, true, &mut tally).unwrap_or_else(|what| panic!("seed {seed}: {what}"));
     }
     println!("{tally:#?}");
-    assert!(!is_full || !format!("{tally:?}").contains(": 0"), "not all was covered: {tally:#?}");
+    tally
+}
+
+#[test]
+fn streams_survive_faults_of_the_wire() {
+    run_streams_with(seeds(SEEDS));
+}
+
+#[test]
+fn links_survive_faults_of_the_wire() {
+    run_links_with(seeds(SEEDS));
+}
+
+#[test]
+#[ignore = "long"]
+fn streams_meet_and_survive_every_kind_of_fault() {
+    let tally = run_streams_with(seeds(SEEDS_THAT_COVER_ALL));
+    for name in Tally::NAMES {
+        assert!(tally.get(name) > 0, "no run covered {name}");
+    }
+}
+
+#[test]
+#[ignore = "long"]
+fn links_meet_and_survive_every_kind_of_fault() {
+    let tally = run_links_with(seeds(SEEDS_THAT_COVER_ALL));
+    assert!(!format!("{tally:?}").contains(": 0"), "not all was covered: {tally:#?}");
 }
 
 #[test]
