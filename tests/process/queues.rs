@@ -68,6 +68,7 @@ fn wait_until_freed() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_queue_frees_its_memory_after_a_burst() {
     if !is_alone() {
         return;

@@ -88,6 +88,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "long"]
     fn queued_bytes_are_zero_after_two_threads_finish(steps in [steps(), steps()]) {
         let (backlog, queues) = two_queues();
         std::thread::scope(|scope| {

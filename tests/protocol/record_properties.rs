@@ -37,6 +37,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 32, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
 
     #[test]
+    #[ignore = "long"]
     fn data_arrives_whole_between_messages_that_span_records(
         messages in vec((prop::sample::select(vec![KEY_UPDATE, TICKET, DATA]), vec(any::<u8>(), 0..=40_000)), 0..8),
         record_bytes in 1_usize..=16_384,

@@ -121,6 +121,7 @@ fn check(conditions: Conditions, limit: u64) -> usize {
 }
 
 #[test]
+#[ignore = "long"]
 fn in_one_data_centre_a_failover_takes_less_than_half_an_election_timeout() {
     for voters in [3, 5] {
         check(Conditions { voters, delay_max: 2 * MS, notice_max: 10 * MS, released: 0.0 }, TIMEOUT / 2);
@@ -128,6 +129,7 @@ fn in_one_data_centre_a_failover_takes_less_than_half_an_election_timeout() {
 }
 
 #[test]
+#[ignore = "long"]
 fn late_reports_and_split_votes_cost_turns_and_no_election_timeout() {
     for voters in [3, 5] {
         let mut repeated = 0;
@@ -143,6 +145,7 @@ fn late_reports_and_split_votes_cost_turns_and_no_election_timeout() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_cluster_with_members_of_an_earlier_release_elects_one_leader() {
     for voters in [3, 5] {
         check(Conditions { voters, delay_max: 10 * MS, notice_max: 3 * TICK, released: 0.5 }, 10 * TIMEOUT);

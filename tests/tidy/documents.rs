@@ -1,5 +1,7 @@
 //! What documents point at.
 
+use std::collections::HashSet;
+
 use crate::source::{File, Tree, root};
 
 /// Finds links and paths in backticks that do not exist.
@@ -96,15 +98,19 @@ pub(crate) fn clean(path: &str) -> String {
     parts.join("/")
 }
 
+pub(crate) fn function_names(tree: &Tree) -> HashSet<&str> {
+    let declarations = tree.rust().flat_map(|file| file.text.split("fn ").skip(1));
+    declarations.filter_map(|rest| Some(rest.split_once('(')?.0)).collect()
+}
+
 /// Tests that a table at the top of a file of tests names and that are not there.
-pub(crate) fn dead_tests(tree: &Tree, file: &File) -> Vec<String> {
+pub(crate) fn dead_tests(functions: &HashSet<&str>, file: &File) -> Vec<String> {
     let in_table = |line: &&str| line.starts_with("//! |");
     let named = file.text.lines().enumerate().filter(|(_, line)| in_table(line));
     let mut complaints = Vec::new();
     for (at, line) in named {
         for name in line.split('`').skip(1).step_by(2).filter(|name| is_test_name(name)) {
-            let called = format!("fn {name}(");
-            if !tree.rust().any(|other| other.text.contains(&called)) {
+            if !functions.contains(name) {
                 complaints
                     .push(file.complain(at + 1, format!("there is no test `{name}`: fix or remove it")));
             }
@@ -208,7 +214,7 @@ mod tests {
         let text =
             "//! | row | `it_is_there`, `it_is_not`, `Other` |\n//! `not_in_a_table`\nfn it_is_there() {}";
         let tree = Tree { files: vec![File::new("tests/x.rs", text)] };
-        assert_eq!(dead_tests(&tree, &tree.files[0]).len(), 1);
+        assert_eq!(dead_tests(&function_names(&tree), &tree.files[0]).len(), 1);
     }
 
     #[test]

@@ -181,7 +181,8 @@ fn code_in_documents_is_that_of_an_example() {
 fn tables_of_tests_name_only_what_is_there() {
     let tree = Tree::read();
     let tests = tree.rust().filter(|file| file.layer().is_none() && !file.path.starts_with("member/src/"));
-    let complaints: Vec<_> = tests.flat_map(|file| documents::dead_tests(&tree, file)).collect();
+    let functions = documents::function_names(&tree);
+    let complaints: Vec<_> = tests.flat_map(|file| documents::dead_tests(&functions, file)).collect();
     assert_tidy(&complaints);
 }
 

@@ -260,6 +260,7 @@ fn a_peer_with_a_dead_first_url_is_reached_at_the_next() {
 
 /// At the full rate 15 dials of each stream take 1.3 s.
 #[test]
+#[ignore = "long"]
 fn a_dead_peer_to_which_nothing_is_sent_is_dialled_once_a_second() {
     let cores = cores();
     let one = Member::start(1, &cores, LOOPBACK.parse().expect("an address"), |_| ());

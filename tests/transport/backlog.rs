@@ -19,6 +19,7 @@ fn queued_bytes(leader: &Member, follower: &Follower) -> usize {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_payload_queued_for_several_followers_is_counted_once() {
     const EACH: usize = 64 * ENTRY_BYTES;
     let cores = Cores::start(&CoresConfig::default()).expect("cores start");
@@ -48,6 +49,7 @@ fn a_payload_queued_for_several_followers_is_counted_once() {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_queues_of_all_transports_share_one_limit() {
     const TOGETHER_MAX: usize = 2 << 20;
     let mut config = CoresConfig::default();

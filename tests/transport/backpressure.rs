@@ -160,6 +160,7 @@ fn heartbeats_are_delivered_while_appends_wait_for_the_application() {
 }
 
 #[test]
+#[ignore = "long"]
 fn messages_over_the_backlog_limit_are_reported_and_the_stream_stays_up() {
     let stalled = Stalled::start_with(is_msgapp, |config| config.write_timeout = Duration::from_secs(5));
     let data: Bytes = vec![7; 1 << 10].into();

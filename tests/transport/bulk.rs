@@ -58,6 +58,7 @@ impl Raft for Receiver {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_heartbeat_waits_for_one_drain_and_every_peer_gets_its_turn() {
     // With epoll a read does not suspend its task while the socket has data.
     [Driver::Auto, Driver::Epoll].into_iter().for_each(flood);

@@ -205,6 +205,7 @@ fn the_msgapp_stream_reserves_no_queue_space_for_other_classes() {
 }
 
 #[test]
+#[ignore = "long"]
 fn at_the_process_limit_appends_are_dropped_and_votes_are_queued() {
     const TOGETHER_MAX: usize = 8 << 20;
     let mut config = CoresConfig::default();

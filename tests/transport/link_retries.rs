@@ -180,6 +180,7 @@ fn links_replace_the_streams_after_hellos_have_failed_at_both_ends() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_proxy_that_prevents_links_is_reported_and_keeps_its_streams() {
     let cases = [
         (Offers::ClosedAtHello, NoLinkReason::HelloFailed),

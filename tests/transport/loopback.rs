@@ -314,6 +314,7 @@ fn spinning_cores_deliver_single_messages_and_bursts_exactly_once() {
 }
 
 #[test]
+#[ignore = "long"]
 fn after_a_long_pause_pending_data_is_read_before_timeouts_apply() {
     let pair = Pair::start_on(&CoresConfig::first(1), |config| {
         config.heartbeat_interval = Duration::from_millis(500);

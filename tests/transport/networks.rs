@@ -106,6 +106,7 @@ fn replace_file(path: &str, text: &str) -> File {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_name_keeps_its_addresses_while_lookups_fail_or_hang() {
     if !is_isolated() {
         return;

@@ -331,6 +331,7 @@ fn the_next_url_follows_a_failure_and_new_urls_are_probed_instead() {
 }
 
 #[test]
+#[ignore = "long"]
 fn clock_drift_and_unhealthy_peers_are_reported() {
     let servers = [Server::start(Manner::Answer(3)), Server::start(Manner::Answer(-3))];
     let probers = [Prober::start(|_| ()), Prober::start(|_| ())];

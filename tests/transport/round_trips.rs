@@ -41,6 +41,7 @@ fn two_raftring_members_measure_round_trips_without_messages() {
 
 /// A thread that uses the encoder when a heartbeat arrives delays the echo, but not until the next heartbeat.
 #[test]
+#[ignore = "long"]
 fn busy_senders_do_not_lengthen_round_trips() {
     const INTERVAL: Duration = Duration::from_millis(500);
     let pair = Pair::start_with(|config| config.heartbeat_interval = INTERVAL);

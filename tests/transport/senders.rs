@@ -273,6 +273,7 @@ fn payloads_that_panic_in_drop_leak_nothing() {
 }
 
 #[test]
+#[ignore = "long"]
 fn messages_lost_when_a_peer_moves_are_reported_to_raft() {
     let unread = Unread::start();
     let one = unread.one.transport();

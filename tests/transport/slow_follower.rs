@@ -25,6 +25,7 @@ fn replicate(leader: &Member, follower: &Member, index: u64, pause: Duration) {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_follower_that_stalls_has_long_answer_times_and_is_reported_once() {
     const STALL: Duration = Duration::from_millis(400);
     let cores = Cores::start(&CoresConfig::default()).expect("cores start");

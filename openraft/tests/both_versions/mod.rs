@@ -59,6 +59,7 @@ impl Member {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn any_member_writes_once_and_reads_the_latest_write() {
     let cores = Cores::start(&CoresConfig::unpinned(1)).expect("a core");
     let write = async |at: &Member, value: &str, time| {

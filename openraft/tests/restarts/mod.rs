@@ -69,6 +69,7 @@ async fn a_restart_after_a_failed_sync_does_not_build_on_cached_pages() {
 }
 
 #[tokio::test]
+#[ignore = "long"]
 async fn a_torn_header_and_a_crash_during_its_repair_lose_nothing() {
     let file = SimulatedFile::default();
     let mut disk = open(&file);

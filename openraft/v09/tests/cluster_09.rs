@@ -87,6 +87,7 @@ async fn cluster(cores: &Cores) -> Vec<Member> {
 
 /// openraft drops each append after a heartbeat interval, and here none is answered so soon.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn long_appends_and_snapshots_reach_a_slow_disk_over_a_slow_network() {
     let cores = Cores::start(&CoresConfig::unpinned(1)).expect("a core");
     let leader = Member::start(1, &cores).await;

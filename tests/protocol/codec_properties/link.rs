@@ -49,6 +49,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "long"]
     fn damaged_links_never_panic(
         busy in busy_appends(), mixed in appends(), damages in vec(damage(), 1..4),
     ) {

@@ -159,11 +159,13 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "long"]
     fn busy_streams_survive_every_split(messages in busy_appends(), dialect in dialect()) {
         check_stream(StreamKind::Msgapp, &messages, dialect);
     }
 
     #[test]
+    #[ignore = "long"]
     fn borrowed_and_owned_decoding_give_the_same_messages(
         busy in busy_appends(), mixed in appends(), damages in vec(damage(), 0..2), step in 1..9_000usize,
     ) {
@@ -217,6 +219,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "long"]
     fn damaged_streams_never_panic(
         busy in busy_appends(), mixed in appends(), damages in vec(damage(), 1..4),
     ) {

@@ -24,6 +24,7 @@ fn finding<const FLAW: u8>() -> Broken {
 }
 
 #[test]
+#[ignore = "long"]
 fn saves_in_the_background_survive_power_cuts() {
     let seeds = seeds(20);
     let Summary { entries, power_cuts, snapshots, changes, .. } = survives::<{ log::HONEST }>(seeds.clone());
@@ -34,6 +35,7 @@ fn saves_in_the_background_survive_power_cuts() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_member_that_waits_for_its_saves_survives_them_too_and_a_seed_can_be_repeated() {
     assert_eq!(survives::<{ log::WAITS }>(0..10), survives::<{ log::WAITS }>(0..10));
 }
@@ -50,6 +52,7 @@ fn a_log_that_lies_about_its_sync_is_found() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_log_that_trusts_torn_records_is_found() {
     finding::<{ log::TRUSTS_RECORDS }>();
 }

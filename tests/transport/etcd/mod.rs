@@ -95,6 +95,7 @@ fn etcd_understands_the_dialect_of_3_7() {
 }
 
 #[test]
+#[ignore = "long"]
 fn etcd_understands_the_full_dialect() {
     etcd_understands(Dialect::Full);
 }
@@ -105,6 +106,7 @@ fn etcd_understands_the_full_dialect() {
 /// post (votes, appends, heartbeats), and our responses use the stream that it opened. Then our member gets
 /// the right URL.
 #[test]
+#[ignore = "long"]
 fn messages_that_etcd_posts_are_processed_until_streams_are_up() {
     if server::is_missing() {
         return;

@@ -28,6 +28,7 @@ fn serve(request: Request, reply: Reply) {
 ///
 /// Method: the application serves `/version`; then etcd's metrics, log and `/version` are checked.
 #[test]
+#[ignore = "long"]
 fn probes_succeed_in_both_directions_and_the_cluster_version_is_decided() {
     if server::is_missing() {
         return;

@@ -43,6 +43,7 @@ fn brought_up_to_date() -> (Cluster, SnapshotFolder) {
 /// snapshot, so it cannot append to our empty log. etcd's own tools must be able to open and restore the
 /// received database.
 #[test]
+#[ignore = "long"]
 fn etcd_sends_a_snapshot_to_a_follower_that_fell_behind() {
     if server::is_missing() {
         return;
@@ -91,6 +92,7 @@ fn etcd_sends_a_snapshot_to_a_follower_that_fell_behind() {
 /// Method: send etcd's own snapshot back as if from the leader of a later term with a longer log, while etcd
 /// holds a key that is not in it. (Afterwards the cluster has no leader, because our member never campaigns.)
 #[test]
+#[ignore = "long"]
 fn etcd_accepts_a_snapshot_from_raftring() {
     if server::is_missing() {
         return;

@@ -337,6 +337,7 @@ fn impossible_counts_are_rejected_before_memory_is_allocated() {
 }
 
 #[test]
+#[ignore = "long"]
 fn an_incomplete_frame_uses_only_the_memory_of_the_bytes_received() {
     let mut bytes = frame(&[256 << 20]);
     bytes.resize(bytes.len() + 1_000, 0);

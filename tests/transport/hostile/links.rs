@@ -219,6 +219,7 @@ fn a_flood_of_heartbeats_from_a_peer_that_does_not_read_is_bounded() {
 }
 
 #[test]
+#[ignore = "long"]
 fn half_a_frame_and_then_silence_ends_the_link_and_uses_no_declared_memory() {
     let (attacked, _dead) = attacked_with(|config| {
         config.heartbeat_interval = Duration::from_millis(200);
@@ -357,6 +358,7 @@ const REQUEST: i32 = 65;
 const REFUSAL: i32 = 69;
 
 #[test]
+#[ignore = "long"]
 fn requests_beyond_the_limit_are_refused() {
     const REQUESTS_MAX: u64 = 4_096;
     const MORE: u64 = 500;

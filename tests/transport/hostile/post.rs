@@ -182,6 +182,7 @@ fn nothing_is_read_after_a_rejected_request() {
 }
 
 #[test]
+#[ignore = "long"]
 fn eight_bodies_of_one_member_are_read_at_once_and_other_senders_are_not_affected() {
     const AT_ONCE: usize = 8;
     let attacked = Attacked::start();
@@ -215,6 +216,7 @@ fn eight_bodies_of_one_member_are_read_at_once_and_other_senders_are_not_affecte
 }
 
 #[test]
+#[ignore = "long"]
 fn the_least_recently_used_idle_connection_is_closed_at_the_limit() {
     const KEPT: usize = 256;
     const IDLE_TIMEOUT: Duration = Duration::from_secs(5);

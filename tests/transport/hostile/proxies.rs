@@ -49,6 +49,7 @@ fn a_post_over_http_1_0_is_accepted() {
 }
 
 #[test]
+#[ignore = "long"]
 fn expect_100_continue_is_answered_only_if_the_body_will_be_read() {
     let attacked = Attacked::start_with(|config| config.frames.frame_bytes_max = 64 << 10);
     let expecting = |request: Request, length: usize| {

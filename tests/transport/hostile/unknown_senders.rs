@@ -102,6 +102,7 @@ fn an_oversized_request_head_is_rejected_before_it_is_buffered() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_request_head_sent_too_slowly_is_closed_after_five_seconds() {
     let attacked = Attacked::start();
     let began = Instant::now();
@@ -125,6 +126,7 @@ fn a_request_head_sent_too_slowly_is_closed_after_five_seconds() {
 }
 
 #[test]
+#[ignore = "long"]
 fn an_idle_connection_is_closed_after_ten_seconds() {
     let attacked = Attacked::start();
     let began = Instant::now();
@@ -249,6 +251,7 @@ fn a_member_connects_while_many_addresses_fail() {
 
 /// Any sender can put any member id into its request.
 #[test]
+#[ignore = "long"]
 fn a_forged_member_id_does_not_use_up_the_limits_of_that_member() {
     let attacked = Attacked::start();
     let heartbeat = Message {

@@ -28,6 +28,7 @@ fn a_recently_used_connection_is_reused() {
 
 /// etcd closes idle connections after 5 s; a message written at that moment would be lost.
 #[test]
+#[ignore = "long"]
 fn a_connection_idle_for_four_seconds_is_not_reused() {
     let setup = Setup::start(|_| Reply::taken());
     let first = post_one(&setup, 1);

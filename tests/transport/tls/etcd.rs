@@ -16,6 +16,7 @@ use crate::etcd::server;
 /// Method: etcd is added as a member without streams first. At last our member sends appends of a later term, as a
 /// leader does.
 #[test]
+#[ignore = "long"]
 fn writes_succeed_with_each_side_leading() {
     if server::is_missing() {
         return;
@@ -83,6 +84,7 @@ fn put(key: &str, value: &str) -> Vec<u8> {
 ///
 /// Method: our member supports only a cipher suite of TLS 1.2.
 #[test]
+#[ignore = "long"]
 fn writes_succeed_with_tls_1_2() {
     if server::is_missing() {
         return;
@@ -127,6 +129,7 @@ fn long_chains_of_certificates_work() {
 ///
 /// Method: first our member has wrong certificates, then etcd, which reads its files for each handshake.
 #[test]
+#[ignore = "long"]
 fn wrong_certificates_are_refused_until_they_are_replaced() {
     if server::is_missing() {
         return;

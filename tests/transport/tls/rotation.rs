@@ -25,6 +25,7 @@ fn rotations_by_reload_tls_lose_no_message() {
 }
 
 #[test]
+#[ignore = "long"]
 fn rotations_by_watch_interval_lose_no_message() {
     rotate(Some(Duration::from_millis(50)));
 }

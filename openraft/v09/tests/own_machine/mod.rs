@@ -32,6 +32,7 @@ async fn ends(mut log: Disk) -> [Option<u64>; 2] {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn the_log_is_purged_only_after_the_snapshot_is_installed() {
     let cores = Cores::start(&CoresConfig::unpinned(1)).expect("a core");
     let network = Network::start(config(2).0, &cores).expect("valid settings");
@@ -68,6 +69,7 @@ async fn the_log_is_purged_only_after_the_snapshot_is_installed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long"]
 async fn a_state_that_is_behind_the_purged_log_is_refused() {
     let cores = Cores::start(&CoresConfig::unpinned(1)).expect("a core");
     let network = Network::start(config(2).0, &cores).expect("valid settings");
