@@ -1,14 +1,12 @@
 #!/usr/bin/env bash
 # Runs the tests. It installs missing programs if it may, and lists what it skips.
 #
-#   tests/run.sh           what every change must pass: format, lints, and the tests of every package
-#   tests/run.sh --long    what CI runs after that: the long tests, the member's simulator in brief, rolling upgrades
-#                          from 0.4.0 and later, real faults, the oldest supported Rust, and more lints
-#   tests/run.sh --all     both, with all cases and more seeds of the simulators, the loom models, musl, rolling upgrades
-#                          from releases before 0.4.0, every combination of epoll and TLS, the tests with aws-lc and the
-#                          prost codec, three releases of etcd, the advisories of dependencies, the recipes under systemd
-#                          and podman, the packages, and the clients of Redis
-#   tests/run.sh STEP...   only these steps: the functions `step_*` in tests/steps/
+#   tests/run.sh           what every change must pass: the format, and the short tests of the published crates
+#   tests/run.sh STEP...   only these steps, such as `transport`, `member` or `lints`: the functions `step_*` in tests/steps/
+#   tests/run.sh --long    what CI runs after the short tests: lints, long tests, simulators, loom models, real faults, the rolling
+#                          upgrade from the latest release, and the packages that are not published
+#   tests/run.sh --all     both, with more seeds and cases, and what a usual change cannot break: other compilers, features and
+#                          releases, the packages as users get them, and the recipes for deployment
 #
 # CONTRIBUTING.md lists the variables. The last line sums up all tests, and the exit status is 0 if every step passed.
 set -uo pipefail
@@ -21,26 +19,28 @@ for file in tests/steps/*.sh; do
 done
 
 short_steps() {
-    in_background format
+    build_tests || return
+    in_background format doctests
     run tests
     finish_background
 }
 
-# Tests that mostly wait run beside steps that only need the CPU.
 long_steps() {
-    run examples member_load
-    run build_release
+    build_tests --examples --test upgrade --test processes
+    build_unpublished
+    run build_release lints rustdoc
     # A step in the background that installed it could meet the lock of another installation.
     need protoc protobuf-compiler
-    in_background build_etcd lints rustdoc features fuzz_targets rust_version go dependencies scripts
-    run long_tests variants
+    # The simulators get the CPU time that the tests with real processes leave. The fault tests come first, because they alone do
+    # not wait for cargo's lock while the simulator is built.
+    in_background scripts dependencies member_simulator models
+    run faults examples long_tests unpublished benchmarks variants
     finish_background
-    in_background member_simulator
-    run deployment faults etcd
-    finish_background
-    [ "$all" = 0 ] || run simulations models musl packages
-    [ "$all" = 0 ] || run other_features old_upgrades exhaustive dependents latest_openraft supervisors redis_clients
-    [ "${RAFTRING_FUZZ:-0}" != 1 ] || run fuzz
+}
+
+release_steps() {
+    run features fuzz_targets rust_version musl go other_features packages dependents latest_openraft
+    run simulations exhaustive heavy_tests etcd old_upgrades deployment supervisors redis_clients
 }
 
 prepare "$@"
@@ -50,7 +50,9 @@ case ${1-} in
 --all)
     short_steps
     long_steps
+    release_steps
     ;;
 *) run "$@" ;;
 esac
+[[ ${RAFTRING_FUZZ:-0} != 1 || ( $* != --long && $* != --all ) ]] || run fuzz
 summarize

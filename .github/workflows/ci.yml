@@ -15,7 +15,7 @@ concurrency:
 jobs:
   tests:
     runs-on: ubuntu-24.04
-    timeout-minutes: 75
+    timeout-minutes: 45
     # The tests need Debian's etcd, and root for namespaces, mounts and io_uring.
     container:
       image: rust:1-bookworm

@@ -47,8 +47,8 @@ if [ "${1-}" = -optimized ]; then
     build --package raftring-faults-server --profile optimized
     built=$target/optimized
 else
-    # With an example selected, cargo resolves features as `tests/run.sh` does, and reuses what that has built.
-    build --workspace --no-default-features --features tls-ring --example map
+    # With an example selected, cargo resolves features as `cargo test` does, and reuses what that has built.
+    build --example without_io_uring
     built=$target/debug
 fi
 mkdir -p "$output"

@@ -2,20 +2,29 @@
 
 step_format() {
     component rustfmt fmt || return
-    local workspace
-    for workspace in . tests/fuzz; do
-        step "format of $workspace" cargo fmt --manifest-path "$workspace/Cargo.toml" --all --check
-    done
+    step "format" cargo fmt --all --check
+    step "format of the fuzz targets" cargo fmt --manifest-path tests/fuzz/Cargo.toml --check
+}
+
+# with_clippy <cargo command...>: clippy compiles the workspace's packages, so the command also lints them.
+with_clippy() {
+    with RUSTC_WORKSPACE_WRAPPER="$(command -v clippy-driver)" without_warnings "$@"
 }
 
 # check <what> <cargo's arguments...>: compiles and lints, without generating code.
 check() {
-    step "$1" without_warnings cargo check --locked "${@:2}"
+    component clippy clippy && step "$1" with_clippy cargo check --locked "${@:2}"
 }
 
-# The tests build neither the packages without tests nor the programs' default, aws-lc.
+# What docs.rs shows, with raft-rs's default codec.
+documented_features=disk,prometheus,tls-ring,tracing,raftring-member/serde
+checked_features=$documented_features,test-support,simulator,raftring-member-load/spread
+
 step_lints() {
-    check "all packages" "${everything[@]}" --features "$documented_features,test-support,raftring-member-load/spread"
+    local targets=(--all-targets --test '*')
+    # In CI clippy is the compiler of all builds, so the tests and the examples need no second pass.
+    [ -z "${RUSTC_WORKSPACE_WRAPPER-}" ] || targets=(--lib --bins --bench '*')
+    check "lints" "${everything[@]}" --features "$checked_features" "${targets[@]}"
     [ "$all" = 0 ] || check "all packages with their default features" --workspace --all-targets
 }
 
@@ -25,18 +34,17 @@ step_features() {
     check "default features" --package raftring --lib --test transport --test process
 }
 
-# What docs.rs shows, with raft-rs's default codec.
-documented_features=disk,prometheus,tls-ring,tracing,raftring-member/serde
-
+# With an example selected, cargo resolves features as the lints do, and reuses what they have checked.
 step_rustdoc() {
-    step "rustdoc" with RUSTDOCFLAGS="-D warnings" cargo doc --no-deps --locked \
-        "${everything[@]}" --features "$documented_features,test-support,raftring-member-load/spread"
+    component clippy clippy || return
+    step "rustdoc" with RUSTDOCFLAGS="-D warnings" with_clippy cargo doc --no-deps --locked \
+        "${everything[@]}" --features "$checked_features" --lib --example without_io_uring
 }
 
 # A check links nothing, so libFuzzer need not be built.
 step_fuzz_targets() {
     step "fuzz targets" with CUSTOM_LIBFUZZER_PATH="$target/libfuzzer.a" CARGO_PROFILE_DEV_DEBUG=false \
-        without_warnings cargo check --manifest-path tests/fuzz/Cargo.toml --locked
+        with_clippy cargo check --manifest-path tests/fuzz/Cargo.toml --locked
 }
 
 test_go() (
@@ -79,7 +87,7 @@ step_rust_version() {
         skip "Rust $version: neither micromamba nor rustup could install it"
         return
     fi
-    local check=(with RUSTC_WORKSPACE_WRAPPER= with_rust "$version" cargo check --locked --target-dir "$target/rust-version")
+    local check=(with_rust "$version" cargo check --locked --target-dir "$target/rust-version")
     step "Rust $version" "${check[@]}" "${published[@]/#/--package=}" --features "$documented_features"
     [ "$all" = 1 ] && has_protoc || return 0
     step "Rust $version with prost and aws-lc" "${check[@]}" --package raftring --features raft-rs,tls
@@ -91,9 +99,9 @@ step_musl() {
     local check=(cargo check --locked --package raftring --package raftring-member --target "$musl")
     version=$(oldest_rust)
     if timeout 300 rustup target add "$musl"; then
-        step "musl" with RUSTC_WORKSPACE_WRAPPER= "${check[@]}"
+        step "musl" "${check[@]}"
     elif from_conda_forge rust-src "rust=$version" "rust-src=$version"; then
-        step "musl" with RUSTC_WORKSPACE_WRAPPER= RUSTC_BOOTSTRAP=1 PATH="$target/tools/rust-src/bin:$PATH" \
+        step "musl" with RUSTC_BOOTSTRAP=1 PATH="$target/tools/rust-src/bin:$PATH" \
             "${check[@]}" -Zbuild-std --target-dir "$target/rust-version"
     else
         skip "musl: neither rustup nor micromamba could install its standard library"

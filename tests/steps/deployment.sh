@@ -1,8 +1,8 @@
 # The recipes in deploy/.
 
 step_deployment() {
-    build_tests || return
-    if command -v systemd-analyze >/dev/null; then
+    build_tests && build_unpublished || return
+    if need systemd-analyze systemd; then
         step "systemd unit" verify_unit
     else
         skip "the systemd unit: no systemd-analyze"
@@ -42,7 +42,7 @@ step_supervisors() {
         skip "systemd and podman: they need root, namespaces and cgroups v1"
     elif ! install_supervisors || ! install_system "$tree"; then
         skip "systemd and podman: their packages cannot be installed (they need apt-get and debootstrap)"
-    elif build_tests; then
+    elif build_tests && build_unpublished; then
         step "systemd" deploy/tests/isolate.sh deploy/tests/systemd.sh "$tree" "$target/debug"
         step "containers" deploy/tests/isolate.sh deploy/tests/containers.sh "$tree" "$target/debug"
     fi

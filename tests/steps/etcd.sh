@@ -1,38 +1,27 @@
 # Tests with the newest etcd of several releases, built from its published modules.
 
-etcd_releases=(3.7)
-[ "$all" = 0 ] || etcd_releases=(3.5 3.6 3.7)
+etcd_releases=(3.5 3.6 3.7)
 
 # Tests of the raft server that start etcd members. Others start the etcd that is installed.
-with_etcd=(etcd_member duties)
-[ "$all" = 0 ] || with_etcd=(etcd_member mixed duties joining losses users)
+with_etcd=(etcd_member mixed duties joining losses users)
 
 # etcd has `--max-learners` since 3.6.
 without_max_learners=(--skip duties::a_member_of_ours_with_another_limit_of_learners)
 
 # Tests that need a later etcd than Debian 12's, and therefore run only in this file's steps.
-without_new_etcd=("${without_max_learners[@]}" --skip upgrades::etcd)
+with_new_etcd=("${without_max_learners[1]}" upgrades::etcd)
 
 # Without a network, the program of an earlier run is used.
 build_etcd() (
     mkdir -p "$2" && cd "$2" || exit
     [ -e go.mod ] || go mod init etcd >/dev/null 2>&1
     {
-        # The build runs at the lowest priority, so only the download has a time limit.
         timeout 600 go get "go.etcd.io/etcd/server/v3@v$1" && go build -o etcd go.etcd.io/etcd/server/v3
     } >build.log 2>&1 || [ -x etcd ]
 )
 
-# The next step tries again if a build fails, and reports that.
-step_build_etcd() {
-    local release
-    for release in "${etcd_releases[@]}"; do
-        ! command -v go >/dev/null || build_etcd "$release" "$target/etcd/$release"
-    done
-}
-
 step_etcd() {
-    local release left_out cluster=(test_all --bin raft_server --test cluster)
+    local release left_out cluster=(test_unpublished --bin raft_server --test cluster)
     for release in "${etcd_releases[@]}"; do
         if [ ! -x "$target/etcd/$release/etcd" ] && ! build_etcd "$release" "$target/etcd/$release"; then
             tail "$target/etcd/$release/build.log"
@@ -45,6 +34,5 @@ step_etcd() {
         step "etcd $release" with PATH="$target/etcd/$release:$PATH" "${cluster[@]}" -- --include-ignored "${with_etcd[@]}" \
             "${left_out[@]}"
     done
-    [ "$all" = 0 ] ||
-        step "upgrades of etcd" with RAFTRING_ETCD_RELEASES="$target/etcd" "${cluster[@]}" -- --include-ignored upgrades::etcd
+    step "upgrades of etcd" with RAFTRING_ETCD_RELEASES="$target/etcd" "${cluster[@]}" -- --include-ignored upgrades::etcd
 }

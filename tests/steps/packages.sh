@@ -149,31 +149,27 @@ test_latest_openraft() {
         cargo test "${packages[@]}" --no-fail-fast -- --include-ignored
 }
 
-as_a_user() {
-    with RUSTC_WORKSPACE_WRAPPER= "$@"
-}
-
 step_packages() {
-    step "packages" as_a_user check_packages
-    step "the README's programs on the packages" as_a_user PROTOC=/nonexistent run_readme_programs package
+    step "packages" check_packages
+    step "the README's programs on the packages" with PROTOC=/nonexistent run_readme_programs package
     [ "$all" = 1 ] && has_protoc || return 0
-    step "the same with prost" as_a_user run_readme_programs package --no-default-features --features prost
+    step "the same with prost" run_readme_programs package --no-default-features --features prost
 }
 
 # These steps take the latest dependencies, so their result can change without a commit.
 step_latest_openraft() {
-    step "the project of openraft's page" as_a_user build_openraft_page "$logs/openraft-page"
-    step "the latest openraft" as_a_user test_latest_openraft "$logs/latest-openraft"
+    step "the project of openraft's page" build_openraft_page "$logs/openraft-page"
+    step "the latest openraft" test_latest_openraft "$logs/latest-openraft"
 }
 
 step_dependents() {
     local source
     step "unpacking the packages" unpack_all "$logs/packages" || return
     for source in package path git; do
-        step "a crate that has raftring-member by $source" as_a_user check_user "$source"
-        ! has_protoc || step "the same with prost" as_a_user check_user_with_prost "$source"
+        step "a crate that has raftring-member by $source" check_user "$source"
+        ! has_protoc || step "the same with prost" check_user_with_prost "$source"
     done
-    step "the README's programs by a git URL" as_a_user run_readme_programs git || return
-    step "raftring-ctl by a git URL" as_a_user run_installed_ctl --git "file://$PWD" --rev "$(git rev-parse HEAD)" raftring-ctl
-    step "raftring-ctl from its package" as_a_user run_installed_ctl --path "$logs/packages/raftring-ctl"
+    step "the README's programs by a git URL" run_readme_programs git || return
+    step "raftring-ctl by a git URL" run_installed_ctl --git "file://$PWD" --rev "$(git rev-parse HEAD)" raftring-ctl
+    step "raftring-ctl from its package" run_installed_ctl --path "$logs/packages/raftring-ctl"
 }

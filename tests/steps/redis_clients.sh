@@ -5,7 +5,7 @@ redis_clients=member/examples/redis/tests/clients
 step_redis_clients() {
     if ! install_redis_clients; then
         skip "the clients of Redis: they need redis-cli, python3-venv, npm and Go"
-    elif build_tests; then
+    elif build_tests && build_unpublished; then
         step "clients of Redis" run_redis_clients
     fi
 }

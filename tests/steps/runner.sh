@@ -15,8 +15,6 @@ prepare() {
     target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
     export CARGO_TARGET_DIR=$target
     export CARGO_TERM_COLOR=${CARGO_TERM_COLOR:-never}
-    # A first build is a fifth quicker without it.
-    export CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-0}
     export CARGO_NET_RETRY=${CARGO_NET_RETRY:-10}
     # Random cases are the same in every run. Another seed tries others.
     export PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-1}
@@ -25,11 +23,6 @@ prepare() {
 
     install_test_tools
     install_nextest
-    # clippy compiles the workspace's packages, because `cargo clippy` would compile everything a second time.
-    if component clippy clippy; then
-        RUSTC_WORKSPACE_WRAPPER=$(command -v clippy-driver)
-        export RUSTC_WORKSPACE_WRAPPER
-    fi
 }
 
 check_arguments() {

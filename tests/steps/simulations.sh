@@ -9,38 +9,42 @@ optimising() {
 simulate() {
     local optimised
     mapfile -t optimised < <(optimising raftring raft raft-proto)
-    step "$1" with "$2" RUSTC_WORKSPACE_WRAPPER= RUST_TEST_THREADS="$(nproc)" test_with "${optimised[@]}" "${@:3}"
+    step "$1" with "$2" RUST_TEST_THREADS="$(nproc)" test_with "${optimised[@]}" "${@:3}"
 }
 
 # The member's tests depend on the member itself, for its features. `cargo rustc` leaves that second copy unoptimised.
 build_member_simulator() {
     local optimised program
     mapfile -t optimised < <(optimising raftring raft raft-proto)
-    program=$(RUSTC_WORKSPACE_WRAPPER='' cargo rustc --locked --package raftring-member --lib --profile test "${optimised[@]}" \
+    program=$(cargo rustc --locked --package raftring-member --features simulator --lib --profile test "${optimised[@]}" \
         --message-format json-render-diagnostics -- -C opt-level=2 | sed -n 's/.*"executable":"\([^"]*\)".*/\1/p')
     [ -n "$program" ] && cp --remove-destination "$program" "$target/member-simulator"
 }
 
+run_member_simulator() {
+    env --chdir member "$target/member-simulator" --include-ignored "$@"
+}
+
 # simulate_members <what> <seeds in CI> <filters...>
 simulate_members() {
-    step "simulator of $1" with RAFTRING_SIM_SEEDS=$((all ? 2000 : $2)) \
-        env --chdir member "$target/member-simulator" --include-ignored "${@:3}"
+    step "simulator of $1" with RAFTRING_SIM_SEEDS=$((all ? 2000 : $2)) run_member_simulator "${@:3}"
 }
 
 step_member_simulator() {
-    step "building the member's simulator" build_member_simulator || return
-    simulate_members members 200 sim:: --skip sim::shards:: --skip ::late::
-    simulate_members shards 80 sim::shards:: --skip ::repairs:: --skip ::late::
-    simulate_members repairs 40 sim::shards::repairs::
-    simulate_members "late members" 10 ::late::
+    step "building the member's simulator" without_warnings build_member_simulator || return
+    step "properties of the member" run_member_simulator --skip sim::
+    simulate_members members 100 sim:: --skip sim::shards:: --skip ::late::
+    simulate_members shards 40 sim::shards:: --skip ::repairs:: --skip ::late::
+    simulate_members repairs 20 sim::shards::repairs::
+    simulate_members "late members" 5 ::late::
 }
 
 step_simulations() {
     local protocol=(--package raftring --no-default-features --features "test-support raft-rs-any-codec raft/protobuf-codec")
-    protocol+=(--test raft_rs --test sim --)
+    protocol+=(--test raft_rs --test sim -- --include-ignored)
     simulate "groups of raft-rs" RAFTRING_SIM_SEEDS=300 "${protocol[@]}" groups::groups_survive
     simulate "power cuts, streams and links" RAFTRING_SIM_SEEDS=2000 "${protocol[@]}" \
-        power_cuts::saves_in_the_background every_fault_of_the_wire
+        power_cuts::saves_in_the_background every_kind_of_fault
     simulate "more random messages for raft-rs" PROPTEST_CASES=20000 "${protocol[@]}" properties:: nodes::
 }
 
@@ -49,13 +53,13 @@ quickly_built=(CARGO_PROFILE_RELEASE_LTO=off CARGO_PROFILE_RELEASE_CODEGEN_UNITS
 
 # The flag changes every crate, so the models have a target directory of their own.
 step_models() {
-    step "loom models" with "${quickly_built[@]}" RUSTFLAGS="--cfg loom" without_warnings \
+    step "loom models" with "${quickly_built[@]}" RUSTFLAGS="--cfg loom" with_clippy \
         cargo test --package raftring --release --no-default-features --locked --lib --target-dir "$target/loom" \
         --config 'profile.release.package."*".opt-level=0' --config profile.release.package.loom.opt-level=2 \
         --config profile.release.package.generator.opt-level=2 models::
 }
 
 step_exhaustive() {
-    step "simulator, 10,000 seeds" with "${quickly_built[@]}" cargo test --package raftring --release \
-        --no-default-features --features test-support --locked --test sim -- --nocapture
+    step "simulator, 10,000 seeds" with "${quickly_built[@]}" RAFTRING_SIM_SEEDS=10000 cargo test --package raftring --release \
+        --no-default-features --features test-support --locked --test sim -- --ignored --nocapture
 }

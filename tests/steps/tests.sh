@@ -5,10 +5,30 @@ over_tls=(loopback:: probing:: round_trips:: backpressure:: senders:: requests::
 # Half a minute in all.
 brief=(loopback:: handover:: senders:: faults:: pipeline:: remotes:: routes:: get:: released_surface::)
 
-without_simulator=(--skip sim::)
+# The step `member_simulator` runs these properties of raftring-member, because they need an optimised build.
+computing=(planner:: history::tests::)
 
-# Every package, with ring in place of aws-lc, which takes a minute to build. Packages without tests are not built.
+# These long tests put load on code that is no part of the transport or the member, and that hardly changes. `--all` runs them.
+heavy=(
+    # raft_server's log, and its duties beside etcd.
+    alone:: containers::members duties:: joining:: mixed::a_ mixed::two_etcd power:: restarts::a_member_away
+    # The storage of the openraft adapters.
+    a_power_cut_at_any_write the_storage_suite_of_openraft
+    # The dashboard's queries, and the memory and the disk space of the Redis example.
+    dashboard:: resources::a_
+)
+
+# Every package, with ring in place of aws-lc, which takes a minute to build.
 everything=(--workspace --no-default-features --features tls-ring)
+
+# Without a selection, cargo takes the published crates and the fixtures. These are all others.
+unpublished=("${everything[@]}" --features raftring-member-load/spread "${published[@]/#/--exclude=}" --exclude=raftring-testkit)
+
+# Prints the arguments that leave out the long tests of other steps.
+skips() {
+    printf -- '--skip\n%s\n' "${computing[@]}" "${heavy[@]}" "${old_upgrades[@]}" "${with_new_etcd[@]}"
+}
+mapfile -t without_other_steps < <(skips)
 
 # test_with <cargo's arguments...>: nextest overlaps the tests of all programs, and `cargo test` those of one.
 test_with() {
@@ -19,8 +39,8 @@ test_with() {
     fi
 }
 
-test_all() {
-    test_with "${everything[@]}" "$@"
+test_unpublished() {
+    test_with "${unpublished[@]}" "$@"
 }
 
 # variant <what> <variable=value...> -- <modules...>: runs tests of transports in another environment.
@@ -31,7 +51,7 @@ variant() {
         variables+=("$1")
         shift
     done
-    step "$what" with "${variables[@]}" test_all --test transport "$@"
+    step "$what" with "${variables[@]}" test_with --test transport "$@"
 }
 
 # The variable with which cargo runs programs where the kernel refuses io_uring with this error.
@@ -39,35 +59,87 @@ refusing_io_uring() {
     echo "CARGO_TARGET_$(tr 'a-z-' 'A-Z_' <<<"$host")_RUNNER=$target/debug/examples/without_io_uring $1"
 }
 
-# build_tests [cargo's arguments...]: the short tests start these examples.
+# build_tests [cargo's arguments...]
 build_tests() {
-    local examples=(map names notes operated_notes patient_notes sqlite without_io_uring)
-    step "build and lints" without_warnings cargo build "${everything[@]}" --locked --tests "${examples[@]/#/--example=}" "$@"
+    step "build" without_warnings cargo build --locked --tests "$@"
+}
+
+build_unpublished() {
+    step "build of the unpublished packages" without_warnings cargo build --locked "${unpublished[@]}" --tests \
+        --bin raftring-member-load
 }
 
 step_tests() {
-    build_tests
-    step "tests" test_all --tests
-    step "code in the documentation" cargo test "${everything[@]}" --locked --no-fail-fast --doc
-    variant "epoll" "$(refusing_io_uring EPERM)" -- loopback::
+    step "tests" test_with --tests
 }
 
-# The tests of raftring-member, raftring-ctl and the reference service alone.
+step_doctests() {
+    step "code in the documentation" cargo test --locked --no-fail-fast --doc
+}
+
+# test_crates <what> <packages...>: runs their short tests.
+test_crates() {
+    local packages=("${@:2}")
+    step "$1" test_with "${packages[@]/#/--package=}" --tests
+    step "$1: code in the documentation" cargo test "${packages[@]/#/--package=}" --locked --no-fail-fast --doc
+}
+
+step_transport() {
+    test_crates raftring raftring raftring-testkit
+}
+
 step_member() {
-    local packages=(--package raftring-member --package raftring-ctl --package raftring-service)
-    step "raftring-member: examples" cargo build "${packages[@]}" --locked --examples
-    step "raftring-member" test_with "${packages[@]}" --tests
-    step "raftring-member: code in the documentation" cargo test "${packages[@]}" --locked --doc
+    test_crates "raftring-member and raftring-ctl" raftring-member raftring-ctl
 }
 
-# The load program of `perf/run.sh member` and `spread`, briefly. With an example selected, cargo reuses what `cargo test` has built.
-step_member_load() {
-    local load=$target/debug/raftring-member-load
-    step "load program of raftring-member" without_warnings cargo build "${everything[@]}" --locked \
-        --features raftring-member-load/spread --example map --bin raftring-member-load --bin raftring-perf &&
-        step "benchmark of raftring-member, briefly" "$target/debug/raftring-perf" member --quick --duration 100ms \
-            --loads 16x256,16xread,4xread+write --dir "$target" --program "member=$load" --program "floor=$load" &&
-        step "benchmark of spread shards, briefly" "$target/debug/raftring-perf" spread --program "$load" --dir "$target" --quick idle 3
+step_openraft() {
+    test_crates "the openraft adapters" raftring-openraft raftring-openraft-09 raftring-openraft-shared raftring-redb
+}
+
+# Many long tests keep a cluster busy until they end, so more threads would only make each take longer.
+with_few_threads() {
+    with RUST_TEST_THREADS="${RUST_TEST_THREADS:-4}" with_release "$@"
+}
+
+step_long_tests() {
+    install_prometheus
+    need chromium --no-install-recommends chromium
+    build_tests --examples || return
+    step "long tests" with_few_threads test_with --tests --test upgrade -- --ignored "${without_other_steps[@]}"
+    step "openraft's processes" with_few_threads test_with --test processes -- --include-ignored
+}
+
+# perf, raft_server and the example servers. Some of their tests start raftring-ctl.
+step_unpublished() {
+    build_tests && build_unpublished || return
+    step "unpublished packages" with_few_threads test_unpublished --tests -- --include-ignored "${without_other_steps[@]}"
+}
+
+step_heavy_tests() {
+    install_prometheus
+    build_tests --examples || return
+    step "heavy tests" with_few_threads test_with --tests -- --include-ignored "${heavy[@]}"
+    step "heavy tests of the servers" with_few_threads test_unpublished --tests -- --include-ignored "${heavy[@]}" \
+        "${without_max_learners[@]}"
+}
+
+step_examples() {
+    local example
+    build_tests --examples || return
+    for example in own_messages two_members three_nodes many_groups three_members; do
+        step "example $example" timeout 900 "$target/debug/examples/$example"
+    done
+}
+
+step_benchmarks() {
+    local perf=$target/debug/raftring-perf load=$target/debug/raftring-member-load
+    build_unpublished || return
+    step "benchmark of raftring-member, briefly" "$perf" member --quick --duration 100ms \
+        --loads 16x256,16xread,4xread+write --dir "$target" --program "member=$load" --program "floor=$load"
+    step "benchmark of spread shards, briefly" "$perf" spread --program "$load" --dir "$target" --quick idle 3
+    [ "$all" = 1 ] || return 0
+    step "benchmarks of Raft groups, briefly" without_warnings cargo test --locked "${unpublished[@]}" --bench raft_group --bench many_groups
+    step "benchmark of a large state, briefly" without_warnings cargo test --locked --bench large_state --bench spread
 }
 
 # Real processes under faults. The script exits with 77 if this machine cannot run them, and says why.
@@ -81,34 +153,25 @@ run_faults() {
     [ $? = 77 ] && skip "real processes under faults: tests/faults/run.sh names what this machine lacks"
 }
 
-# The member's simulator has its own step, in which it is optimised.
-step_long_tests() {
-    install_prometheus
-    need chromium --no-install-recommends chromium
-    build_tests --examples
-    # Many of them keep a cluster busy until they end, so more threads would only make each take longer.
-    step "long tests" with RUST_TEST_THREADS="${RUST_TEST_THREADS:-3}" with_release test_all --tests -- --ignored \
-        "${without_simulator[@]}" "${without_new_etcd[@]}" "${without_old_upgrades[@]}"
-}
-
 step_variants() {
-    build_tests
+    build_tests --examples || return
     local tls=RAFTRING_TEST_TLS=1 epoll
     epoll=$(refusing_io_uring EPERM)
-    variant "etcd's streams between members" RAFTRING_TEST_NO_LINKS=1 -- "${brief[@]}"
-    variant "links read by the application" RAFTRING_TEST_LINK_RUNTIME=1 -- "${brief[@]}" requests::
+    variant "etcd's streams between members" RAFTRING_TEST_NO_LINKS=1 -- --include-ignored "${brief[@]}"
+    variant "links read by the application" RAFTRING_TEST_LINK_RUNTIME=1 -- --include-ignored "${brief[@]}" requests::
     if [ "$all" = 1 ]; then
-        step "epoll" with RAFTRING_REQUIRE_{ALL,IO_URING}= "$epoll" \
-            test_all --tests -- --include-ignored "${without_simulator[@]}" "${without_new_etcd[@]}" "${without_old_upgrades[@]}"
+        local all_tests=(--tests -- --include-ignored "${without_other_steps[@]}")
+        step "epoll" with RAFTRING_REQUIRE_{ALL,IO_URING}= "$epoll" test_with "${all_tests[@]}"
+        step "epoll, unpublished packages" with RAFTRING_REQUIRE_{ALL,IO_URING}= "$epoll" test_unpublished "${all_tests[@]}"
         variant "epoll, ENOSYS" "$(refusing_io_uring ENOSYS)" -- "${brief[@]}"
         step "epoll, benchmarks" "$target/debug/examples/without_io_uring" EPERM \
             perf/run.sh --quick
         variant "TLS" "$tls" -- --include-ignored "${over_tls[@]}"
         variant "epoll and TLS" "$epoll" "$tls" -- --include-ignored "${over_tls[@]}" tls::
     else
-        variant "epoll" "$epoll" -- "${brief[@]}"
+        variant "epoll" "$epoll" -- --include-ignored "${brief[@]}"
         variant "epoll and TLS" "$epoll" "$tls" -- loopback::
-        variant "TLS" "$tls" -- loopback:: probing:: etcd::probing:: etcd::snapshot::
+        variant "TLS" "$tls" -- --include-ignored loopback:: probing:: etcd::probing:: etcd::snapshot::
     fi
 }
 
@@ -123,16 +186,6 @@ step_other_features() {
     step "transports with aws-lc" test_with --package raftring --features "raft-rs tls test-support" --test transport
     step "raftring-member with prost" test_with --package raftring-member --no-default-features --features prost-codec \
         --lib --test released_files
-}
-
-step_examples() {
-    local example benches=(--bench codec --bench framing --bench queues --bench raft_group --bench many_groups
-        --bench large_state --bench spread)
-    build_tests --examples
-    for example in own_messages two_members three_nodes many_groups three_members; do
-        step "example $example" timeout 900 "$target/debug/examples/$example"
-    done
-    step "benchmarks, briefly" without_warnings cargo test "${everything[@]}" --locked "${benches[@]}"
 }
 
 step_fuzz() {
