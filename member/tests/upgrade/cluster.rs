@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 use raftring_member::raftring::{Cores, CoresConfig, GetOptions, get};
 use raftring_member::{Config, restore};
 use raftring_testkit::release::Build;
-use raftring_testkit::{Ctl, LocalCluster, PATIENCE, TOKEN, own_host, wait_until};
+use raftring_testkit::{Ctl, PATIENCE, ProcessCluster, TOKEN, own_host, wait_until};
 
 use crate::output::{Acked, Output};
 
@@ -35,7 +35,7 @@ pub(crate) struct Backup {
 }
 
 pub(crate) struct Cluster {
-    local: LocalCluster,
+    local: ProcessCluster,
     kind: Kind,
     pub(crate) urls: [String; 6],
     /// The number of initial members.
@@ -61,7 +61,7 @@ impl Cluster {
     }
 
     pub(crate) fn without_members(kind: Kind, initial: usize) -> Self {
-        let local = LocalCluster::new(own_host());
+        let local = ProcessCluster::new(own_host());
         let urls = array::from_fn(|at| local.url(at));
         let acked = Acked::default();
         Self { local, kind, urls, initial, app_version: 1, starts: 0, outputs: BTreeMap::new(), acked }
@@ -274,15 +274,15 @@ impl Cluster {
 }
 
 impl Deref for Cluster {
-    type Target = LocalCluster;
+    type Target = ProcessCluster;
 
-    fn deref(&self) -> &LocalCluster {
+    fn deref(&self) -> &ProcessCluster {
         &self.local
     }
 }
 
 impl DerefMut for Cluster {
-    fn deref_mut(&mut self) -> &mut LocalCluster {
+    fn deref_mut(&mut self) -> &mut ProcessCluster {
         &mut self.local
     }
 }

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use raftring_testkit::{LocalCluster, PATIENCE, example, own_host, wait_for};
+use raftring_testkit::{PATIENCE, ProcessCluster, example, own_host, wait_for};
 
 /// The arguments of a member, one in each line.
 pub(crate) const ARGUMENTS: &str = "RAFTRING_TEST_MEMBER";
@@ -63,7 +63,7 @@ impl Client {
 
 pub(crate) struct Cluster {
     pub(crate) client: Client,
-    pub(crate) members: LocalCluster,
+    pub(crate) members: ProcessCluster,
     /// The version with which each member was last started.
     pub(crate) versions: BTreeMap<usize, Version>,
 }
@@ -73,7 +73,7 @@ impl Cluster {
     pub(crate) fn new(version: Version) -> Self {
         let host = own_host();
         let mut cluster =
-            Self { client: Client(host), members: LocalCluster::new(host), versions: BTreeMap::new() };
+            Self { client: Client(host), members: ProcessCluster::new(host), versions: BTreeMap::new() };
         (1..=3).for_each(|id| cluster.start(id, version));
         let nodes: String = (1..=3).map(|id| format!("{id}={} ", cluster.client.address(id))).collect();
         wait_for("the cluster forms", || {

@@ -20,7 +20,7 @@ const MEMBERS_MAX: usize = 10;
 ///
 /// The tests of a package wrap it, and add the command line and the clients of their program.
 #[derive(Debug)]
-pub struct LocalCluster {
+pub struct ProcessCluster {
     // The fields are dropped in this order: the members die, their logs are printed, and their files are deleted.
     processes: BTreeMap<usize, Process>,
     logs: [Log; MEMBERS_MAX],
@@ -28,7 +28,7 @@ pub struct LocalCluster {
     host: Ipv4Addr,
 }
 
-impl LocalCluster {
+impl ProcessCluster {
     /// Starts no member. The address is usually that of [`own_host`](crate::own_host).
     pub fn new(host: Ipv4Addr) -> Self {
         let root = TempDir::new().expect("a directory");

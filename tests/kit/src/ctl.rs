@@ -5,7 +5,7 @@ use std::process::{Command, Stdio};
 
 use serde_json::Value;
 
-use crate::cluster::LocalCluster;
+use crate::cluster::ProcessCluster;
 use crate::wait::wait_for;
 
 /// [`Ctl`] sends this token, so members need it in `RAFTRING_TOKEN`.
@@ -24,7 +24,7 @@ pub struct Ctl {
 
 impl Ctl {
     /// Member `at` is the endpoint.
-    pub fn new(program: &Path, cluster: &LocalCluster, at: usize) -> Self {
+    pub fn new(program: &Path, cluster: &ProcessCluster, at: usize) -> Self {
         Self { program: program.to_owned(), endpoint: cluster.url(at), directory: cluster.root().to_owned() }
     }
 

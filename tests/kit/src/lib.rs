@@ -18,7 +18,7 @@ mod wait;
 
 pub use address::{free_port, own_host};
 pub use claim::{Claim, take_turn};
-pub use cluster::LocalCluster;
+pub use cluster::ProcessCluster;
 pub use ctl::{Ctl, TOKEN};
 pub use log::Log;
 pub use process::{Process, example, todays_ctl};

@@ -12,7 +12,7 @@ use raftring::{
     StopOnDrop, StreamKind, Transport,
 };
 use raftring_testkit::release::{self, V0_6};
-use raftring_testkit::{LocalCluster, PATIENCE, own_host, wait_until};
+use raftring_testkit::{PATIENCE, ProcessCluster, own_host, wait_until};
 
 use super::echo::{self, GROUP, Receiver, reversed};
 use super::engine;
@@ -125,7 +125,7 @@ fn an_engine_of_0_6_0_exchanges_bytes_with_todays() {
     let Some(program) = release::program("engine", V0_6) else { return };
     for (id, peer) in [(1, 2), (2, 1)] {
         let (transport, received) = engine::start(id).expect("it starts");
-        let mut cluster = LocalCluster::new(own_host());
+        let mut cluster = ProcessCluster::new(own_host());
         launch_peer(&mut cluster, &program, &transport, peer);
         for priority in [Priority::Urgent, Priority::Bulk] {
             assert_eq!(transport.until_linked(peer, priority.into()).wait(PATIENCE), Ok(()));
@@ -165,7 +165,7 @@ fn url_of(transport: &Transport) -> String {
 }
 
 /// Starts the program of [`echo`] or of [`engine`] as member 0 of `cluster`, and adds it to `transport` with the id `peer`.
-fn launch_peer(cluster: &mut LocalCluster, program: &Path, transport: &Transport, peer: u64) {
+fn launch_peer(cluster: &mut ProcessCluster, program: &Path, transport: &Transport, peer: u64) {
     let mut command = Command::new(program);
     command
         .args([peer.to_string(), transport.id().0.to_string(), url_of(transport)])
@@ -179,7 +179,7 @@ fn launch_peer(cluster: &mut LocalCluster, program: &Path, transport: &Transport
 fn upgrade_from(commit: &str) {
     let Some(program) = release::program("echo", commit) else { return };
     for (id, peer) in [(1, 2), (2, 1)] {
-        let mut cluster = LocalCluster::new(own_host());
+        let mut cluster = ProcessCluster::new(own_host());
         let checker = Checker::start(id, peer, &cluster.path("checker"));
         launch_peer(&mut cluster, &program, &checker.transport, peer);
         checker.exchange(10);

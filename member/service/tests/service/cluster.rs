@@ -5,7 +5,7 @@ use std::net::{Ipv4Addr, TcpStream};
 use std::ops::{Deref, DerefMut};
 use std::process::Command;
 
-use raftring_testkit::{LocalCluster, PATIENCE, TOKEN, own_host, wait_for};
+use raftring_testkit::{PATIENCE, ProcessCluster, TOKEN, own_host, wait_for};
 use serde_json::Value;
 
 pub(crate) const PROGRAM: &str = env!("CARGO_BIN_EXE_raftring-service");
@@ -101,7 +101,7 @@ impl Host {
 
 /// Members 0, 1 and 2 are the initial ones.
 pub(crate) struct Cluster {
-    local: LocalCluster,
+    local: ProcessCluster,
     pub(crate) host: Host,
     pub(crate) scheme: &'static str,
     /// Variables for the members that start from now on.
@@ -117,7 +117,7 @@ impl Cluster {
 
     pub(crate) fn at(host: Ipv4Addr) -> Self {
         let environment = vec![("KV_ADMIN_TOKEN", TOKEN.to_owned())];
-        Self { local: LocalCluster::new(host), host: Host(host), scheme: "http", environment, limits: ":" }
+        Self { local: ProcessCluster::new(host), host: Host(host), scheme: "http", environment, limits: ":" }
     }
 
     /// Member 0 lists no other.
@@ -188,15 +188,15 @@ impl Cluster {
 }
 
 impl Deref for Cluster {
-    type Target = LocalCluster;
+    type Target = ProcessCluster;
 
-    fn deref(&self) -> &LocalCluster {
+    fn deref(&self) -> &ProcessCluster {
         &self.local
     }
 }
 
 impl DerefMut for Cluster {
-    fn deref_mut(&mut self) -> &mut LocalCluster {
+    fn deref_mut(&mut self) -> &mut ProcessCluster {
         &mut self.local
     }
 }

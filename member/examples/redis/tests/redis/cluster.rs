@@ -7,7 +7,7 @@ use std::ops::{Deref, DerefMut};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use raftring_testkit::{Ctl, LocalCluster, Need, PATIENCE, TOKEN, own_host, skip, todays_ctl, wait_until};
+use raftring_testkit::{Ctl, Need, PATIENCE, ProcessCluster, TOKEN, own_host, skip, todays_ctl, wait_until};
 
 pub(crate) const PROGRAM: &str = env!("CARGO_BIN_EXE_raftring-redis");
 
@@ -45,14 +45,14 @@ fn encode(request: &str) -> String {
 }
 
 pub(crate) struct Cluster {
-    local: LocalCluster,
+    local: ProcessCluster,
     initial_members: usize,
     pub(crate) shards: u16,
 }
 
 impl Cluster {
     pub(crate) fn new(initial_members: usize, shards: u16) -> Self {
-        Self { local: LocalCluster::new(own_host()), initial_members, shards }
+        Self { local: ProcessCluster::new(own_host()), initial_members, shards }
     }
 
     /// Returns a cluster of one member, which serves clients.
@@ -135,15 +135,15 @@ impl Cluster {
 }
 
 impl Deref for Cluster {
-    type Target = LocalCluster;
+    type Target = ProcessCluster;
 
-    fn deref(&self) -> &LocalCluster {
+    fn deref(&self) -> &ProcessCluster {
         &self.local
     }
 }
 
 impl DerefMut for Cluster {
-    fn deref_mut(&mut self) -> &mut LocalCluster {
+    fn deref_mut(&mut self) -> &mut ProcessCluster {
         &mut self.local
     }
 }
