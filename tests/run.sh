@@ -26,7 +26,7 @@ short_steps() {
 }
 
 long_steps() {
-    build_tests --examples --test upgrade --test processes
+    build_long_tests
     build_unpublished
     run build_release lints rustdoc
     # A step in the background that installed it could meet the lock of another installation.

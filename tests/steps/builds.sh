@@ -21,10 +21,14 @@ documented_features=disk,prometheus,tls-ring,tracing,raftring-member/serde
 checked_features=$documented_features,test-support,simulator,raftring-member-load/spread
 
 step_lints() {
-    local targets=(--all-targets --test '*')
-    # In CI clippy is the compiler of all builds, so the tests and the examples need no second pass.
-    [ -z "${RUSTC_WORKSPACE_WRAPPER-}" ] || targets=(--lib --bins --bench '*')
-    check "lints" "${everything[@]}" --features "$checked_features" "${targets[@]}"
+    local packages=("${everything[@]}" --features "$checked_features")
+    if [[ ${RUSTC_WORKSPACE_WRAPPER-} = */clippy-driver ]]; then
+        # `.ci/run` builds with clippy, so the tests and the examples need no second pass.
+        check "lints" "${packages[@]}" --lib --bins --bench '*'
+    else
+        check "lints" "${packages[@]}" --all-targets
+        check "lints of the long tests" "${packages[@]}" "${long_binaries[@]}"
+    fi
     [ "$all" = 0 ] || check "all packages with their default features" --workspace --all-targets
 }
 

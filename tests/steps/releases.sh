@@ -94,7 +94,7 @@ with_release() {
 
 # test_upgrades <what> <filters...>
 test_upgrades() {
-    build_tests --examples || return
+    build_long_tests || return
     step "$1" with_few_threads test_with --test transport --test upgrade --test ctl -- --ignored "${@:2}"
     step "$1: the servers" with_few_threads test_unpublished --test redis --test cluster -- --ignored "${@:2}"
 }

@@ -11,12 +11,15 @@ computing=(planner:: history::tests::)
 # These long tests put load on code that is no part of the transport or the member, and that hardly changes. `--all` runs them.
 heavy=(
     # raft_server's log, and its duties beside etcd.
-    alone:: containers::members duties:: joining:: mixed::a_ mixed::two_etcd power:: restarts::a_member_away
+    alone:: containers:: duties:: joining:: mixed::a_ mixed::one_etcd mixed::two_etcd power:: restarts::a_member_away
     # The storage of the openraft adapters.
     a_power_cut_at_any_write the_storage_suite_of_openraft
-    # The dashboard's queries, and the memory and the disk space of the Redis example.
-    dashboard:: resources::a_
+    # The dashboard's queries, a whole overview of perf, and the Redis example under load.
+    dashboard:: an_overview_names_each_cause resources::a_ operations::counters_are_exact
 )
+
+# These binaries have `test = false`. cargo builds them only by name, and ignores names beside `--tests` or `--all-targets`.
+long_binaries=(--test upgrade --test processes)
 
 # Every package, with ring in place of aws-lc, which takes a minute to build.
 everything=(--workspace --no-default-features --features tls-ring)
@@ -59,9 +62,13 @@ refusing_io_uring() {
     echo "CARGO_TARGET_$(tr 'a-z-' 'A-Z_' <<<"$host")_RUNNER=$target/debug/examples/without_io_uring $1"
 }
 
-# build_tests [cargo's arguments...]
 build_tests() {
-    step "build" without_warnings cargo build --locked --tests "$@"
+    step "build" without_warnings cargo build --locked --tests
+}
+
+# Some long tests start the examples.
+build_long_tests() {
+    build_tests && step "build of the long tests" without_warnings cargo build --locked --examples "${long_binaries[@]}"
 }
 
 build_unpublished() {
@@ -77,23 +84,23 @@ step_doctests() {
     step "code in the documentation" cargo test --locked --no-fail-fast --doc
 }
 
-# test_crates <what> <packages...>: runs their short tests.
+# test_crates <what> <cargo's arguments...>: runs the short tests of some packages.
 test_crates() {
-    local packages=("${@:2}")
-    step "$1" test_with "${packages[@]/#/--package=}" --tests
-    step "$1: code in the documentation" cargo test "${packages[@]/#/--package=}" --locked --no-fail-fast --doc
+    step "$1" test_with "${@:2}" --tests
+    step "$1: code in the documentation" cargo test "${@:2}" --locked --no-fail-fast --doc
 }
 
+# The fixtures turn on the other features.
 step_transport() {
-    test_crates raftring raftring raftring-testkit
+    test_crates raftring --package={raftring,raftring-testkit} --features raft-rs-any-codec,raft/protobuf-codec
 }
 
 step_member() {
-    test_crates "raftring-member and raftring-ctl" raftring-member raftring-ctl
+    test_crates "raftring-member and raftring-ctl" --package=raftring-{member,ctl}
 }
 
 step_openraft() {
-    test_crates "the openraft adapters" raftring-openraft raftring-openraft-09 raftring-openraft-shared raftring-redb
+    test_crates "the openraft adapters" --package=raftring-{openraft,openraft-09,openraft-shared,redb}
 }
 
 # Many long tests keep a cluster busy until they end, so more threads would only make each take longer.
@@ -104,9 +111,10 @@ with_few_threads() {
 step_long_tests() {
     install_prometheus
     need chromium --no-install-recommends chromium
-    build_tests --examples || return
-    step "long tests" with_few_threads test_with --tests --test upgrade -- --ignored "${without_other_steps[@]}"
-    step "openraft's processes" with_few_threads test_with --test processes -- --include-ignored
+    build_long_tests || return
+    step "long tests" with_few_threads test_with --tests -- --ignored "${without_other_steps[@]}"
+    step "upgrades of members, and openraft's processes" with_few_threads test_with "${long_binaries[@]}" -- --include-ignored \
+        "${without_other_steps[@]}"
 }
 
 # perf, raft_server and the example servers. Some of their tests start raftring-ctl.
@@ -117,7 +125,7 @@ step_unpublished() {
 
 step_heavy_tests() {
     install_prometheus
-    build_tests --examples || return
+    build_long_tests || return
     step "heavy tests" with_few_threads test_with --tests -- --include-ignored "${heavy[@]}"
     step "heavy tests of the servers" with_few_threads test_unpublished --tests -- --include-ignored "${heavy[@]}" \
         "${without_max_learners[@]}"
@@ -125,7 +133,7 @@ step_heavy_tests() {
 
 step_examples() {
     local example
-    build_tests --examples || return
+    build_long_tests || return
     for example in own_messages two_members three_nodes many_groups three_members; do
         step "example $example" timeout 900 "$target/debug/examples/$example"
     done
@@ -154,7 +162,7 @@ run_faults() {
 }
 
 step_variants() {
-    build_tests --examples || return
+    build_long_tests || return
     local tls=RAFTRING_TEST_TLS=1 epoll
     epoll=$(refusing_io_uring EPERM)
     variant "etcd's streams between members" RAFTRING_TEST_NO_LINKS=1 -- --include-ignored "${brief[@]}"
@@ -162,6 +170,7 @@ step_variants() {
     if [ "$all" = 1 ]; then
         local all_tests=(--tests -- --include-ignored "${without_other_steps[@]}")
         step "epoll" with RAFTRING_REQUIRE_{ALL,IO_URING}= "$epoll" test_with "${all_tests[@]}"
+        step "epoll, long binaries" with RAFTRING_REQUIRE_{ALL,IO_URING}= "$epoll" test_with "${long_binaries[@]}" "${all_tests[@]:1}"
         step "epoll, unpublished packages" with RAFTRING_REQUIRE_{ALL,IO_URING}= "$epoll" test_unpublished "${all_tests[@]}"
         variant "epoll, ENOSYS" "$(refusing_io_uring ENOSYS)" -- "${brief[@]}"
         step "epoll, benchmarks" "$target/debug/examples/without_io_uring" EPERM \
