@@ -3,8 +3,8 @@
 #
 #   tests/run.sh           what every change must pass: the format, and the short tests of the published crates
 #   tests/run.sh STEP...   only these steps, such as `transport`, `member` or `lints`: the functions `step_*` in tests/steps/
-#   tests/run.sh --long    what CI runs after the short tests: lints, long tests, simulators, loom models, real faults, the rolling
-#                          upgrade from the latest release, and the packages that are not published
+#   tests/run.sh --long    what CI runs after the short tests: lints, doctests, long tests, simulators, loom models, real faults, the
+#                          rolling upgrade from the latest release, and the packages that are not published
 #   tests/run.sh --all     both, with more seeds and cases, and what a usual change cannot break: other compilers, features and
 #                          releases, the packages as users get them, and the recipes for deployment
 #
@@ -20,7 +20,7 @@ done
 
 short_steps() {
     build_tests || return
-    in_background format doctests
+    in_background format
     run tests
     finish_background
 }
@@ -28,7 +28,7 @@ short_steps() {
 long_steps() {
     build_long_tests
     build_unpublished
-    run build_release lints rustdoc
+    run build_release lints rustdoc doctests
     # A step in the background that installed it could meet the lock of another installation.
     need protoc protobuf-compiler
     # The simulators get the CPU time that the tests with real processes leave. The fault tests come first, because they alone do

@@ -80,6 +80,7 @@ fn member_id(member: &Member<Words>, url: &str) -> u64 {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_member_whose_restore_fails_has_never_voted() {
     let site = Site::new(3);
     let [one, _two, three] = together(|at| site.open(at));
@@ -142,6 +143,7 @@ fn a_member_that_restores_refuses_the_next_snapshot_before_its_transfer() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_leader_whose_state_machine_hangs_transfers_its_leadership() {
     let site = Site::new(3);
     let gates: [Arc<Mutex<()>>; 3] = Default::default();

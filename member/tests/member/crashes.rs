@@ -174,6 +174,7 @@ fn writes_that_needed_no_sync_yet_are_lost_and_applied_again() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_state_that_syncs_survives_although_all_its_pages_are_dirty_again() {
     for syncs in [Syncs::WhenAsked, Syncs::AndMarks, Syncs::EachWrite, Syncs::OnOtherThreads] {
         let (mut cluster, mut written) = (Counter::cluster(syncs), 0);

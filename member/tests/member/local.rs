@@ -132,6 +132,7 @@ fn a_mistake_in_one_member_fails_the_start() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_cluster_of_one_grows_and_replaces_a_wiped_member() -> Result<(), Box<dyn std::error::Error>> {
     let strict = |_, config: &mut Config| (config.timeout, config.require_allow) = (PATIENCE, true);
     let mut cluster = LocalCluster::start_with(1, strict, |_| Words::default())?;

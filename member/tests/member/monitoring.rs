@@ -24,6 +24,7 @@ fn id_and_url(member: &Member<Words>) -> (String, String) {
 }
 
 #[test]
+#[ignore = "long"]
 fn metrics_have_the_url_and_the_lag_of_each_member_and_forget_a_replaced_one() {
     let site = Site::new(3);
     let mut members = Vec::from(together::<_, 3>(|at| site.open(at)));

@@ -79,6 +79,7 @@ fn responds(cores: &Cores, url: &str, tls: Option<&Tls>) -> bool {
 }
 
 #[test]
+#[ignore = "long"]
 fn members_with_certificates_form_a_cluster_that_others_cannot_ask() {
     let (site, cores) = (Site::new(2), Cores::start(&CoresConfig::unpinned(1)).expect("cores"));
     let (tls, (failed, failures)) = (Authority::new(YEAR_2100).settings(&site, "ours"), channel());

@@ -28,6 +28,7 @@ fn ours(transport: &Transport, name: &str, label: &str) -> f64 {
 /// the bytes that etcd received with those we sent, including link heartbeats, and vice versa, once the
 /// counters are momentarily stable.
 #[test]
+#[ignore = "long"]
 fn metrics_have_etcds_names_and_count_the_same_bytes() {
     if server::is_missing() {
         return;

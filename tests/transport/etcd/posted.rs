@@ -75,6 +75,7 @@ fn pass(mut dialler: TcpStream, member: SocketAddr, refused: &AtomicUsize) -> st
 /// Method: each member reaches the other through a proxy that answers stream requests with 404. A put
 /// succeeds only if our acknowledgement reached etcd, which can only be posted.
 #[test]
+#[ignore = "long"]
 fn a_cluster_works_with_posts_alone() {
     if server::is_missing() {
         return;

@@ -39,6 +39,7 @@ fn shape_of(json: &str) -> BTreeSet<String> {
 /// Method: compare the names and types of all fields. etcd's follower is our member, and ours is etcd, which
 /// gets no appends.
 #[test]
+#[ignore = "long"]
 fn statistics_have_the_same_fields_as_etcds() {
     if server::is_missing() {
         return;

@@ -103,6 +103,7 @@ fn writes_succeed_with_tls_1_2() {
 ///
 /// Method: etcd's session ticket contains the certificates of its client, and spans two records here.
 #[test]
+#[ignore = "long"]
 fn long_chains_of_certificates_work() {
     if server::is_missing() {
         return;

@@ -137,6 +137,7 @@ fn an_overloaded_member_is_asked_again() {
 }
 
 #[test]
+#[ignore = "long"]
 fn many_commands_at_once_all_know_their_outcomes() {
     let site = Site::new();
     let _member = site.cluster(1, |_| ());
@@ -186,6 +187,7 @@ fn a_backup_beyond_the_limit_on_file_sizes_fails_and_blames_no_member() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_backup_survives_cut_chunks_and_only_a_whole_one_replaces_a_file() {
     let proxied = Proxied::start();
     let (site, mut chunks) = (&proxied.site, 0);
@@ -231,6 +233,7 @@ fn a_backup_survives_cut_chunks_and_only_a_whole_one_replaces_a_file() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_backup_is_streamed_and_only_a_whole_one_succeeds() {
     let proxied = Proxied::start();
     let site = &proxied.site;

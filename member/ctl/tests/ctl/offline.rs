@@ -199,6 +199,7 @@ fn assert_is_replaced(site: &Site, old: &[u8], flags: &str) {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_backup_without_the_failed_shards_never_replaces_the_whole_one() {
     let site = Site::new();
     let member = start(&site, "data", 1, 4).remove(0);
@@ -220,6 +221,7 @@ fn a_backup_without_the_failed_shards_never_replaces_the_whole_one() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_part_replaces_only_a_file_that_is_known_to_have_no_other_shard() {
     let site = Site::new();
     let member = start_spread(&site, "data", 4);

@@ -132,6 +132,7 @@ fn a_backup_goes_on_at_other_members_and_restores_all_shards() {
 }
 
 #[test]
+#[ignore = "long"]
 fn an_interrupted_backup_leaves_nothing_and_several_share_a_member() {
     let site = Site::new();
     let member = start(&site, "", 1, SHARDS).remove(0);

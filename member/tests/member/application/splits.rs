@@ -108,6 +108,7 @@ impl Sharded for Indivisible {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_keys_are_dropped_at_the_first_start_whose_program_can_do_that() {
     let site = Site::new(1);
     restore(site.dir(0), &config(&site, 0), split_backup(backup(), 32).expect("a multiple"))

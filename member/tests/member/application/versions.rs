@@ -18,6 +18,7 @@ fn is_refused_as_older<T>(result: Result<T, Failure>) -> bool {
 }
 
 #[test]
+#[ignore = "long"]
 fn members_are_upgraded_rolled_back_while_the_version_is_held_and_refused_after_the_switch() {
     let first_release = |_, config: &mut _| {
         configure(config);

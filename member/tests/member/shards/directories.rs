@@ -84,6 +84,7 @@ fn the_directory_of_a_member_gets_no_shards() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_cluster_with_shards_admits_only_members_with_as_many() {
     let site = Site::new(2);
     let [first, _second] = together(|at| open(&site, at));

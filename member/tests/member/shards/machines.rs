@@ -117,6 +117,7 @@ impl Sharded for Gated {
 }
 
 #[test]
+#[ignore = "long"]
 fn more_hanging_state_machines_than_cpus_and_their_callers_leave_room_for_the_other_shards() {
     let hanging = thread::available_parallelism().map_or(1, NonZero::get) + 2;
     for threads in [1, 3] {

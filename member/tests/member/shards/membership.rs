@@ -118,6 +118,7 @@ fn a_dead_member_is_removed_and_learns_it_at_its_next_start() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_member_moves_to_another_url_with_its_replicas() {
     let site = Site::new(3);
     let [first, second, third] = together(|at| open(&site, at));

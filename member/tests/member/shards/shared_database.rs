@@ -116,6 +116,7 @@ fn find(dir: &Path, prefix: &str) -> Option<PathBuf> {
 }
 
 #[test]
+#[ignore = "long"]
 fn no_rows_are_deleted_because_a_directory_or_a_key_file_is_missing() {
     let (mut cluster, dir, disk) = start(Layout::everywhere(2));
     let [moved, emptied] = ["shard-0-", "shard-1-"].map(|prefix| find(&dir, prefix).expect("a replica"));

@@ -44,6 +44,7 @@ fn relayed_calls_have_the_answers_and_refusals_of_local_ones() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_relay_follows_an_election_and_refuses_writes_in_the_old_term() {
     let mut cluster = start(4, THREE_THREADS);
     let far = shard(cluster.member(homes(&cluster, 4, 1).1[0]), 1);

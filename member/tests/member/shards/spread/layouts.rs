@@ -37,6 +37,7 @@ fn invalid_layouts_and_settings_are_refused() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_cluster_and_a_directory_refuse_another_layout() {
     let site = Site::new(2);
     let open = |at| try_open(&site, at, config(&site, at), SPREAD).expect("a member");
