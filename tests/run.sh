@@ -20,7 +20,7 @@ done
 
 short_steps() {
     build_tests || return
-    in_background format
+    in_background 0 format
     run tests
     finish_background
 }
@@ -33,7 +33,7 @@ long_steps() {
     need protoc protobuf-compiler
     # The simulators get the CPU time that the tests with real processes leave. The fault tests come first, because they alone do
     # not wait for cargo's lock while the simulator is built.
-    in_background scripts dependencies member_simulator models
+    in_background 19 scripts dependencies member_simulator models
     run faults examples long_tests unpublished benchmarks variants
     finish_background
 }

@@ -67,12 +67,12 @@ skip() {
     echo "SKIPPED: $1" | tee -a "$RAFTRING_SKIPPED_FILE" >&2
 }
 
-# in_background <steps...>: runs them at the lowest priority.
+# in_background <nice value> <steps...>
 in_background() {
     printed=$logs/background/printed
     (
-        renice -n 19 -p "$BASHPID" >/dev/null
-        logs=$logs/background run "$@"
+        renice -n "$1" -p "$BASHPID" >/dev/null
+        logs=$logs/background run "${@:2}"
     ) >"$printed" 2>&1 &
     background=$!
 }
