@@ -9,6 +9,8 @@ prepare() {
     fi
     logs=$(mktemp -d)
     trap 'rm -rf "$logs"' EXIT
+    # Without this trap, bash would go on after a command that handles the signal itself, as nextest does.
+    trap interrupt INT TERM HUP
     mkdir "$logs/background"
     touch "$logs"/{,background/}{output,failed} "$logs/skipped"
     host=$(rustc -vV | sed -n 's/^host: //p')
@@ -25,8 +27,18 @@ prepare() {
     install_nextest
 }
 
+interrupt() {
+    [ -z "${background-}" ] || kill -- "-$background"
+    echo "run.sh: interrupted" >&2
+    exit 130
+}
+
 check_arguments() {
     local name
+    if [[ $* = --help || $* = -h ]]; then
+        sed -n '2,/^[^#]/s/^# \?//p' tests/run.sh
+        exit 0
+    fi
     [[ $* != --long && $* != --all ]] || return 0
     for name; do
         declare -F "step_$name" >/dev/null && continue
@@ -70,15 +82,20 @@ skip() {
 # in_background <nice value> <steps...>
 in_background() {
     printed=$logs/background/printed
+    # The steps get their own process group, so that `interrupt` reaches all their processes.
+    set -m
     (
+        set +m
         renice -n "$1" -p "$BASHPID" >/dev/null
         logs=$logs/background run "${@:2}"
-    ) >"$printed" 2>&1 &
+    ) </dev/null >"$printed" 2>&1 &
     background=$!
+    set +m
 }
 
 finish_background() {
     wait "$background"
+    background=
     cat "$printed"
 }
 

@@ -86,7 +86,7 @@ step_doctests() {
 
 # test_crates <what> <cargo's arguments...>: runs the short tests of some packages.
 test_crates() {
-    step "$1" test_with "${@:2}" --tests
+    step "$1" test_with "${@:2}" --tests || return
     step "$1: code in the documentation" cargo test "${@:2}" --locked --no-fail-fast --doc
 }
 
