@@ -1,4 +1,4 @@
-//! `raftring-perf member`, with a script in place of the libraries. `tests/run.sh member_load` runs the real load program.
+//! `raftring-perf member`, with a script in place of the libraries. `tests/run.sh benchmarks` runs the real load program.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;

@@ -146,7 +146,8 @@ test_latest_openraft() {
     git clone --quiet . "$1" && cd "$1" || return
     cargo update openraft@0.10 &&
         cargo build "${packages[@]}" --examples &&
-        cargo test "${packages[@]}" --no-fail-fast -- --include-ignored
+        cargo test "${packages[@]}" --no-fail-fast -- --include-ignored &&
+        cargo test "${packages[@]}" --test processes -- --include-ignored
 }
 
 step_packages() {

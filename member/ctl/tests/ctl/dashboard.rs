@@ -96,7 +96,7 @@ fn each_panel_has_changing_data_under_a_sharded_load_with_a_move() {
     if Command::new("prometheus").arg("--version").output().is_err() {
         return skip(
             Need::Prometheus,
-            "Prometheus is not installed (tests/run.sh --long fetches it from Debian)",
+            "Prometheus is not installed (tests/run.sh --all fetches it from Debian)",
         );
     }
     let site = Site::new();
