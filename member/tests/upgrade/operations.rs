@@ -49,7 +49,7 @@ pub(crate) fn try_restore(
     backup: &str,
     flags: &[&str],
 ) -> (i32, Value) {
-    let directory = at.to_string();
+    let directory = cluster.file(&at.to_string());
     let urls = cluster.urls[..cluster.initial].join(",");
     let arguments = ["restore", "--name=upgrade", backup, &directory, &cluster.urls[at], &urls];
     cluster.ctl(build).run(&[&arguments, flags].concat())
