@@ -12,11 +12,11 @@ struct Group(Child, PathBuf);
 
 impl Group {
     fn start(command: &mut Command, host: &str) -> Self {
-        let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("processes-{host}"));
-        let _ = std::fs::remove_dir_all(&folder);
-        std::fs::create_dir_all(&folder).expect("a directory");
-        command.current_dir(&folder).env("TMPDIR", &folder).env("no_proxy", "*").process_group(0);
-        Self(command.stdout(Stdio::piped()).spawn().expect("it starts"), folder)
+        let directory = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("processes-{host}"));
+        let _ = std::fs::remove_dir_all(&directory);
+        std::fs::create_dir_all(&directory).expect("a directory");
+        command.current_dir(&directory).env("TMPDIR", &directory).env("no_proxy", "*").process_group(0);
+        Self(command.stdout(Stdio::piped()).spawn().expect("it starts"), directory)
     }
 
     fn lines(&mut self) -> impl Iterator<Item = String> + use<> {
