@@ -21,6 +21,6 @@ pub use claim::{Claim, take_turn};
 pub use cluster::ProcessCluster;
 pub use ctl::{Ctl, TOKEN};
 pub use log::Log;
-pub use process::{Process, example, todays_ctl};
+pub use process::{Process, built, example, todays_ctl};
 pub use skip::{Need, skip};
 pub use wait::{PATIENCE, eventually, wait_for, wait_until, wait_within};

@@ -24,8 +24,9 @@ pub fn todays_ctl() -> PathBuf {
     built("raftring-ctl", "-p raftring-ctl")
 }
 
+/// Another program of the workspace, which must be built with these flags.
 #[track_caller]
-fn built(name: &str, cargo_flags: &str) -> PathBuf {
+pub fn built(name: &str, cargo_flags: &str) -> PathBuf {
     let test = env::current_exe().expect("the path of this test");
     let path = test.ancestors().nth(2).expect("the directory of the profile").join(name);
     assert!(path.exists(), "{name} is not built: run `cargo build {cargo_flags}` first");

@@ -14,13 +14,13 @@ use raftring_member::{ReplicaKey, SharedDatabase};
 
 use crate::rows::Rows;
 use crate::store::Store;
-use crate::tree::{Caches, Tree};
-use crate::{lock, migration};
+use crate::tree::{Shared, Tree};
+use crate::{free_bytes, lock, migration};
 
 /// The trees share this much memory for their memtables. As much again may wait for its flush.
 const MEMTABLES_BYTES: u64 = 32 << 20;
 
-/// A tree is rewritten when its size divided by the first number is deleted. On a disk that is filling, the second one counts.
+/// A tree is rewritten when its size divided by the first number is garbage. On a disk that is filling, the second one counts.
 const GARBAGE_DIVISOR: u64 = 2;
 const GARBAGE_DIVISOR_IF_FILLING: u64 = 8;
 
@@ -45,12 +45,10 @@ pub(crate) struct Database {
 /// The open trees.
 struct Forest {
     dir: PathBuf,
-    caches: Caches,
+    shared: Shared,
     trees: Mutex<BTreeMap<ReplicaKey, Arc<Tree>>>,
     /// The size at which each tree seals its memtable.
     memtable_bytes: Arc<AtomicU64>,
-    /// One compaction runs at a time, so that the disk needs room only for the largest tree.
-    compaction: Mutex<()>,
     is_closed: AtomicBool,
 }
 
@@ -58,10 +56,9 @@ impl Database {
     pub(crate) fn open(dir: &Path) -> io::Result<Self> {
         let forest = Arc::new(Forest {
             dir: dir.join("trees"),
-            caches: Caches::new(),
+            shared: Shared::new(),
             trees: Mutex::default(),
             memtable_bytes: Arc::new(MEMTABLES_BYTES.into()),
-            compaction: Mutex::default(),
             is_closed: false.into(),
         });
         let compactor = spawn("compact", &forest, Forest::keep_compact)?;
@@ -114,11 +111,12 @@ impl SharedDatabase for Database {
     }
 
     fn delete(&self, key: ReplicaKey) -> io::Result<()> {
-        let tree = self.forest.change_trees(|trees| trees.remove(&key));
-        while tree.as_ref().is_some_and(|tree| Arc::strong_count(tree) > 1) {
+        let mut tree = self.forest.change_trees(|trees| trees.remove(&key));
+        // Once the tree is unwrapped, no other thread can get it again.
+        while let Some(Err(in_use)) = tree.map(Arc::try_unwrap) {
+            tree = Some(in_use);
             thread::sleep(DELETION_PAUSE);
         }
-        drop(tree);
         fs::remove_dir_all(self.forest.dir.join(key.to_string()))
     }
 
@@ -131,9 +129,9 @@ impl SharedDatabase for Database {
         let began = Instant::now();
         // At a start no tree is open yet. Opening one deletes the files of an interrupted compaction.
         let mut trees = Vec::from_iter(self.replicas()?.into_iter().flat_map(|key| self.forest.tree(key)));
-        trees.sort_by_cached_key(|tree| Reverse(tree.deleted_bytes()));
+        trees.sort_by_cached_key(|tree| Reverse(tree.garbage_bytes()));
         for tree in trees.iter().take_while(|_| began.elapsed() < FREEING_TIME_MAX) {
-            self.forest.collect_garbage(tree, tree.freeable_bytes(), GARBAGE_DIVISOR_IF_FILLING);
+            self.forest.collect_garbage(tree, GARBAGE_DIVISOR_IF_FILLING);
         }
         Ok(())
     }
@@ -146,7 +144,7 @@ impl Forest {
             if let Some(tree) = trees.get(&key) {
                 return Ok(Arc::clone(tree));
             }
-            let tree = Tree::open(&self.dir.join(key.to_string()), &self.caches).map_err(io::Error::other)?;
+            let tree = Tree::open(&self.dir.join(key.to_string()), &self.shared).map_err(io::Error::other)?;
             fs::File::open(&self.dir)?.sync_all()?;
             Ok(Arc::clone(trees.entry(key).or_insert_with(|| Arc::new(tree))))
         })
@@ -182,12 +180,12 @@ impl Forest {
         while !self.is_closed.load(Relaxed) {
             let mut has_worked = false;
             for tree in self.each_tree() {
-                let _compaction = lock(&self.compaction);
                 has_worked |= self.has_room(tree.table_bytes()) && tree.compact();
             }
             if Instant::now() >= next_search {
-                self.each_tree()
-                    .for_each(|tree| self.collect_garbage(&tree, tree.deleted_bytes(), GARBAGE_DIVISOR));
+                for tree in self.each_tree() {
+                    self.collect_garbage(&tree, GARBAGE_DIVISOR);
+                }
                 next_search = Instant::now() + GARBAGE_INTERVAL;
             }
             if !has_worked {
@@ -196,17 +194,15 @@ impl Forest {
         }
     }
 
-    /// Rewrites the tree if that may free a large enough share of it, and the disk has room for the rest.
-    fn collect_garbage(&self, tree: &Tree, garbage_bytes: u64, divisor: u64) {
-        let _compaction = lock(&self.compaction);
-        let size = tree.table_bytes();
-        let rest = size.saturating_sub(tree.deleted_bytes()) + tree.memtable_bytes() + GARBAGE_BYTES_MIN;
-        if garbage_bytes.min(size) > GARBAGE_BYTES_MIN.max(size / divisor) && self.has_room(rest) {
+    /// Rewrites the tree if that frees a large enough share of it, and the disk has room for the rest.
+    fn collect_garbage(&self, tree: &Tree, divisor: u64) {
+        let rest = tree.live_bytes() + tree.memtable_bytes() + GARBAGE_BYTES_MIN;
+        if tree.garbage_bytes() > GARBAGE_BYTES_MIN.max(tree.table_bytes() / divisor) && self.has_room(rest) {
             tree.compact_fully();
         }
     }
 
     fn has_room(&self, bytes: u64) -> bool {
-        rustix::fs::statvfs(&self.dir).is_ok_and(|volume| volume.f_bavail * volume.f_frsize > bytes)
+        free_bytes(&self.dir).is_ok_and(|free| free > bytes)
     }
 }

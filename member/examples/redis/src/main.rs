@@ -18,11 +18,12 @@ mod settings;
 mod store;
 mod tree;
 
-use std::env;
+use std::path::Path;
 use std::pin::pin;
 use std::process::ExitCode;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+use std::{env, io, panic};
 
 use raftring_member::{Failure, Shards};
 use tokio::net::TcpListener;
@@ -41,6 +42,8 @@ const REPLIES_WAIT_MAX: Duration = Duration::from_secs(20);
 
 #[tokio::main]
 async fn main() -> ExitCode {
+    // The message of a panic may have a client's bytes, which must not imitate a line of the log.
+    panic::set_hook(Box::new(|panic| eprintln!("raftring-redis: {}", panic.to_string().escape_debug())));
     let result = match env::args_os().nth(1) {
         None => run().await,
         Some(argument) if argument == "--help" || argument == "-h" => {
@@ -105,8 +108,13 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+fn free_bytes(dir: &Path) -> io::Result<u64> {
+    let volume = rustix::fs::statvfs(dir)?;
+    Ok(volume.f_bavail * volume.f_frsize)
+}
+
 /// Completes at SIGTERM or SIGINT. SIGHUP is ignored from now on.
-fn stop_signal() -> std::io::Result<impl Future<Output = ()>> {
+fn stop_signal() -> io::Result<impl Future<Output = ()>> {
     drop(signal(SignalKind::hangup())?);
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;

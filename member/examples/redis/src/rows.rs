@@ -19,7 +19,7 @@ use lsm_tree::Slice;
 use serde::{Deserialize, Serialize};
 
 use crate::messages::{decode, encode};
-use crate::tree::{Change, Tree};
+use crate::tree::{Change, Tree, row_bytes};
 
 const ROWS: u8 = 1;
 const EXPIRIES: u8 = 2;
@@ -51,6 +51,12 @@ fn row_key(name: &[u8]) -> Vec<u8> {
 fn expiry_key(expiry: SystemTime, name: &[u8]) -> Vec<u8> {
     let micros = expiry.duration_since(UNIX_EPOCH).unwrap_or_default().as_micros() as u64;
     [&[EXPIRIES][..], &micros.to_be_bytes(), name].concat()
+}
+
+/// About the space that a row and its entry in the index take in a tree.
+pub(crate) fn stored_bytes(name: &[u8], row: &[u8]) -> u64 {
+    let indexed = expiry_of(row).map(|_| row_bytes(EXPIRY_PREFIX_BYTES + name.len(), index_value(row).len()));
+    row_bytes(row_key(name).len(), row.len()) + indexed.unwrap_or(0)
 }
 
 fn without_prefix((key, row): (Slice, Slice)) -> (Slice, Slice) {
@@ -94,17 +100,20 @@ impl Rows {
 
     /// Notes the index of a write that changes nothing.
     pub(crate) fn keep(&self, applied: u64) {
-        self.commit(applied, Vec::new(), 0);
+        self.commit(applied, Vec::new());
     }
 
     pub(crate) fn put(&mut self, applied: u64, name: &[u8], record: &Record) {
-        // Without any expiry, the old row need not be read.
-        let old = self.first_expiry.as_ref().and_then(|_| self.tree.get(&row_key(name)));
+        let old = self.tree.get(&row_key(name));
         let row = encode(record);
-        let mut changes = Vec::from_iter(old.and_then(|old| unindex(name, &old)));
+        let mut changes = Vec::from_iter(old.as_ref().and_then(|old| unindex(name, old)));
         changes.extend(self.index(name, &row));
-        changes.push((row_key(name), Some(row)));
-        self.commit(applied, changes, 0);
+        changes.push(Change {
+            key: row_key(name),
+            value: Some(row),
+            former_length: old.map(|old| old.len()),
+        });
+        self.commit(applied, changes);
     }
 
     /// Returns the row, if there was one.
@@ -113,9 +122,9 @@ impl Rows {
         let mut changes = Vec::new();
         if let Some(old) = &old {
             changes.extend(unindex(name, old));
-            changes.push((row_key(name), None));
+            changes.push(deletion(row_key(name), old.len()));
         }
-        self.commit(applied, changes, old.as_ref().map_or(0, |old| name.len() + old.len()) as u64);
+        self.commit(applied, changes);
         old
     }
 
@@ -131,14 +140,13 @@ impl Rows {
             self.first_expiry.take().into_iter().flat_map(|first| self.tree.range(first..)).peekable();
         let mut changes = Vec::new();
         let mut deleted = 0;
-        let mut deleted_bytes = 0;
         while let Some((key, size)) = index.next_if(|(key, _)| deleted < count && **key < *end) {
-            changes.extend([(row_key(&key[EXPIRY_PREFIX_BYTES..]), None), (key.to_vec(), None)]);
+            changes.push(deletion(row_key(&key[EXPIRY_PREFIX_BYTES..]), decode::<u64>(&size) as usize));
+            changes.push(deletion(key.to_vec(), size.len()));
             deleted += 1;
-            deleted_bytes += key.len() as u64 + decode::<u64>(&size);
         }
         self.first_expiry = index.next().map(|(key, _)| key.to_vec());
-        self.commit(applied, changes, deleted_bytes);
+        self.commit(applied, changes);
         deleted
     }
 
@@ -154,7 +162,7 @@ impl Rows {
         Arc::clone(&self.tree).ingest(rows.map(|row| {
             let (name, row) = row?;
             if let Some(change) = self.index(&name, &row) {
-                self.commit(0, vec![change], 0);
+                self.commit(0, vec![change]);
             }
             io::Result::Ok((row_key(&name), row))
         }))?;
@@ -172,11 +180,11 @@ impl Rows {
         if self.first_expiry.as_ref().is_none_or(|first| key < *first) {
             self.first_expiry = Some(key.clone());
         }
-        Some((key, Some(encode(&(row.len() as u64)))))
+        Some(Change { key, value: Some(index_value(row)), former_length: None })
     }
 
-    fn commit(&self, applied: u64, changes: Vec<Change>, deleted_bytes: u64) {
-        self.tree.commit(applied, changes, deleted_bytes);
+    fn commit(&self, applied: u64, changes: Vec<Change>) {
+        self.tree.commit(applied, changes);
         if self.tree.seal_if_above(self.memtable_bytes.load(Relaxed)) {
             self.flusher.unpark();
         }
@@ -185,5 +193,13 @@ impl Rows {
 
 /// Returns the change that removes a row from the index, if the row expires.
 fn unindex(name: &[u8], row: &[u8]) -> Option<Change> {
-    Some((expiry_key(expiry_of(row)?, name), None))
+    Some(deletion(expiry_key(expiry_of(row)?, name), index_value(row).len()))
+}
+
+fn index_value(row: &[u8]) -> Vec<u8> {
+    encode(&(row.len() as u64))
+}
+
+const fn deletion(key: Vec<u8>, length: usize) -> Change {
+    Change { key, value: None, former_length: Some(length) }
 }

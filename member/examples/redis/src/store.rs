@@ -162,6 +162,10 @@ impl Sharded for Store {
         }
     }
 
+    fn frees_space(write: &[u8]) -> bool {
+        matches!(decode(write), Write::Delete { .. } | Write::Expire)
+    }
+
     fn restore_own(mut self, from: &mut dyn BufRead, is_own: &dyn Fn(&[u8]) -> bool) -> io::Result<Self> {
         let applied = u64::from_be_bytes(read_array(from)?);
         let rows = iter::from_fn(|| read_row(from).transpose());

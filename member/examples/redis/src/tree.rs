@@ -2,11 +2,30 @@
 //!
 //! The tree has no journal, because Raft's log has every write. Changes collect in a memtable, which is sealed between two writes
 //! together with the index of the last one, and then flushed as a whole. So a crash leaves the state at some earlier write.
+//!
+//! lsm-tree leaves its guards to fjall, which this example does not use. These are the guards of fjall 3.1, and ours:
+//!
+//! | fjall | here |
+//! |---|---|
+//! | halts writers at 30 runs in the first level. lsm-tree stores that number in one byte, and cannot open a tree with more than 255 | `flush` merges first if the level has `RUNS_MAX` |
+//! | slows writers down from 20 runs on | none: the writer does the flush and the merge itself, and the member's queue is bounded |
+//! | halts writers at four sealed memtables | `seal_if_above` flushes the sealed ones before it seals another |
+//! | can limit the memtables of all trees | the trees divide one budget |
+//! | flushes in order, under the tree's flush lock | the same lock. A flush takes all sealed memtables |
+//! | seals, numbers and ingests under its journal's lock, so that none of them meets half a write | `Tree::head`. The only writer is the one that ingests |
+//! | syncs its journal before a flush, and bounds its size | none: Raft's log is the journal, and has each write before it is applied |
+//! | keeps the versions that a snapshot needs, and raises that mark | none: see `LATEST` |
+//! | refuses all writes after an error of the disk | the member exits |
+//! | refuses writes to a deleted tree, and waits for its workers at the end | `Database::delete` and `drop` wait for the other threads |
+//! | compacts at a start, and after each flush and ingestion | the same: a flag marks a tree with new tables, and `ingest` merges by itself |
+//! | limits the open files | `OPEN_FILES_MAX` |
+//! | locks its directory, and refuses another format | the member's lock, and `migration` |
+//! | leaves empty keys, keys above 64 KiB and values above 4 GiB to panic in lsm-tree | each key has a prefix, and `command` has lower limits |
 
 use std::ops::RangeBounds;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::{array, process};
 
 use lsm_tree::compaction::Leveled;
@@ -15,10 +34,13 @@ use lsm_tree::{
     AbstractTree, AnyTree, Cache, Config, DescriptorTable, Guard, SeqNo, SequenceNumberCounter, Slice,
 };
 
-use crate::lock;
+use crate::{lock, migration};
 
-/// The row with the index of the last write. All other keys are greater.
+/// The row with the index of the last write.
 const APPLIED: [u8; 1] = [0];
+
+/// The row with an index, and the live bytes at that index. Release 0.6.0 does not update it. All other keys begin with a higher byte.
+const LIVE_BYTES: [u8; 2] = [0, 0];
 
 /// Reads always take the latest rows, and an iterator keeps its own tables. So no older version of a row must be kept.
 const LATEST: SeqNo = SeqNo::MAX;
@@ -27,35 +49,53 @@ const CACHE_BYTES: u64 = 32 << 20;
 const OPEN_FILES_MAX: usize = 64;
 const TABLE_BYTES: u64 = 16 << 20;
 
-/// So many flushed memtables are merged into the next level. At the maximum, the writer merges them itself.
+/// So many flushed memtables are merged into the next level. At the maximum, no further one is flushed before that.
 const RUNS: u8 = 8;
 const RUNS_MAX: usize = 32;
 
 /// The number of levels of each tree.
 const LEVELS: usize = 7;
 
-/// A key, and its new value. A change without a value deletes the row.
-pub(crate) type Change = (Vec<u8>, Option<Vec<u8>>);
+/// A table has at most about this much for each row beyond its key and its value: lengths, a version, and its share of the index
+/// and the filter.
+const ROW_OVERHEAD_BYTES: usize = 24;
+
+pub(crate) struct Change {
+    pub(crate) key: Vec<u8>,
+    /// A change without a value deletes the row.
+    pub(crate) value: Option<Vec<u8>>,
+    /// The length of the value that the row has had, if there was one.
+    pub(crate) former_length: Option<usize>,
+}
+
+/// About the space that a row takes in a table.
+pub(crate) const fn row_bytes(key_length: usize, value_length: usize) -> u64 {
+    (key_length + value_length + ROW_OVERHEAD_BYTES) as u64
+}
 
 /// An error of the disk concerns all replicas, and must not become an answer. So the member exits, and the others go on.
 fn or_exit<T>(result: lsm_tree::Result<T>) -> T {
     result.unwrap_or_else(|error| {
         eprintln!("raftring-redis: the database fails ({error}): make room on its disk, or rejoin with an empty directory");
+        migration::remove_partial_trees();
         process::exit(1)
     })
 }
 
 /// What all trees of a member share.
-pub(crate) struct Caches {
+pub(crate) struct Shared {
     blocks: Arc<Cache>,
     files: Arc<DescriptorTable>,
+    /// One compaction runs at a time, so that the disk needs room only for the largest tree.
+    compaction: Arc<Mutex<()>>,
 }
 
-impl Caches {
+impl Shared {
     pub(crate) fn new() -> Self {
         Self {
             blocks: Arc::new(Cache::with_capacity_bytes(CACHE_BYTES)),
             files: Arc::new(DescriptorTable::new(OPEN_FILES_MAX)),
+            compaction: Arc::default(),
         }
     }
 }
@@ -67,9 +107,11 @@ pub(crate) struct Tree {
     /// The lock is held during a write, so that no memtable is sealed with half of one.
     head: Mutex<Head>,
     has_new_tables: AtomicBool,
-    /// The bytes that were deleted and written since the last full compaction, as far as this process knows.
-    deleted_bytes: AtomicU64,
-    written_bytes: AtomicU64,
+    compaction: Arc<Mutex<()>>,
+    /// The [`row_bytes`] of all rows that are neither deleted nor overwritten. Only the writer changes it.
+    live_bytes: AtomicU64,
+    /// False from a full compaction until the next change. So no wrong estimate has a tree rewritten again and again.
+    has_changed: AtomicBool,
 }
 
 struct Head {
@@ -78,26 +120,40 @@ struct Head {
     is_unsealed: bool,
 }
 
+fn numbers_in(lsm: &AnyTree, key: &[u8]) -> lsm_tree::Result<Vec<u64>> {
+    let row = lsm.get(key, LATEST)?.unwrap_or_default();
+    Ok(row.as_chunks().0.iter().copied().map(u64::from_be_bytes).collect())
+}
+
+fn count_live_bytes(lsm: &AnyTree) -> lsm_tree::Result<u64> {
+    let rows = lsm.range([APPLIED[0] + 1].., LATEST, None).map(Guard::into_inner);
+    rows.map(|row| row.map(|(key, value)| row_bytes(key.len(), value.len()))).sum()
+}
+
 impl Tree {
-    pub(crate) fn open(dir: &Path, caches: &Caches) -> lsm_tree::Result<Self> {
+    pub(crate) fn open(dir: &Path, shared: &Shared) -> lsm_tree::Result<Self> {
         let versions = SequenceNumberCounter::default();
         // Below the first level, indexes and filters are read in small parts through the cache, so memory does not grow with them.
         let lsm = Config::new(dir, versions.clone(), SequenceNumberCounter::default())
-            .use_cache(Arc::clone(&caches.blocks))
-            .use_descriptor_table(Some(Arc::clone(&caches.files)))
+            .use_cache(Arc::clone(&shared.blocks))
+            .use_descriptor_table(Some(Arc::clone(&shared.files)))
             .index_block_pinning_policy(PinningPolicy::new([true, false]))
             .index_block_partitioning_policy(PinningPolicy::new([false, true]))
             .filter_block_partitioning_policy(PinningPolicy::new([false, true]))
             .open()?;
         versions.set(lsm.get_highest_seqno().map_or(1, |highest| highest + 1));
-        let index = lsm.get(APPLIED, LATEST)?;
-        let applied = index.and_then(|index| index.first_chunk().copied()).map_or(0, u64::from_be_bytes);
+        let applied = numbers_in(&lsm, &APPLIED)?.pop().unwrap_or(0);
+        let live_bytes = match numbers_in(&lsm, &LIVE_BYTES)?[..] {
+            [index, bytes] if index == applied => bytes,
+            _ => count_live_bytes(&lsm)?,
+        };
         Ok(Self {
             versions,
             head: Mutex::new(Head { applied, is_unsealed: false }),
             has_new_tables: true.into(),
-            deleted_bytes: 0.into(),
-            written_bytes: lsm.disk_space().into(),
+            compaction: Arc::clone(&shared.compaction),
+            live_bytes: live_bytes.into(),
+            has_changed: true.into(),
             lsm,
         })
     }
@@ -129,17 +185,21 @@ impl Tree {
         rows
     }
 
-    /// Makes the changes of the write with the index `applied`. They delete rows with `deleted_bytes`.
-    pub(crate) fn commit(&self, applied: u64, changes: Vec<Change>, deleted_bytes: u64) {
+    /// Makes the changes of the write with the index `applied`.
+    pub(crate) fn commit(&self, applied: u64, changes: Vec<Change>) {
         let mut head = lock(&self.head);
-        for (key, value) in changes {
-            let (bytes, _) = match value {
+        let mut live_bytes = self.live_bytes();
+        self.has_changed.fetch_or(!changes.is_empty(), Relaxed);
+        for Change { key, value, former_length } in changes {
+            let bytes = |length: Option<usize>| length.map_or(0, |length| row_bytes(key.len(), length));
+            live_bytes =
+                (live_bytes + bytes(value.as_ref().map(Vec::len))).saturating_sub(bytes(former_length));
+            match value {
                 Some(value) => self.lsm.insert(key, value, self.versions.next()),
                 None => self.lsm.remove(key, self.versions.next()),
             };
-            self.written_bytes.fetch_add(bytes, Relaxed);
         }
-        self.deleted_bytes.fetch_add(deleted_bytes, Relaxed);
+        self.live_bytes.store(live_bytes, Relaxed);
         *head = Head { applied, is_unsealed: true };
     }
 
@@ -150,9 +210,6 @@ impl Tree {
             return false;
         }
         self.flush();
-        if self.lsm.l0_run_count() >= RUNS_MAX {
-            self.compact_once();
-        }
         self.seal();
         true
     }
@@ -165,16 +222,33 @@ impl Tree {
     }
 
     fn seal_at(&self, head: &mut Head) {
+        let numbers = [head.applied, self.live_bytes()].map(u64::to_be_bytes);
         self.lsm.insert(APPLIED, head.applied.to_be_bytes(), self.versions.next());
+        self.lsm.insert(LIVE_BYTES, numbers.as_flattened(), self.versions.next());
         self.lsm.rotate_memtable();
         head.is_unsealed = false;
     }
 
-    /// Writes the sealed memtables to a table, durably.
+    /// Writes the sealed memtables to a table, durably. That adds a run, so this is where their number is bounded.
     pub(crate) fn flush(&self) {
-        if self.lsm.sealed_memtable_count() > 0 {
-            or_exit(self.lsm.flush(&self.lsm.get_flush_lock(), LATEST));
-            self.has_new_tables.store(true, Relaxed);
+        if self.lsm.sealed_memtable_count() == 0 {
+            return;
+        }
+        let flushing = self.lsm.get_flush_lock();
+        if self.lsm.l0_run_count() >= RUNS_MAX {
+            self.merge_runs();
+        }
+        or_exit(self.lsm.flush(&flushing, LATEST));
+        self.has_new_tables.store(true, Relaxed);
+    }
+
+    /// Waits for a compaction that is under way, and returns when the first level has room for another run.
+    fn merge_runs(&self) {
+        let compaction = lock(&self.compaction);
+        while self.lsm.l0_run_count() >= RUNS_MAX {
+            if !self.compact_once(&compaction) {
+                or_exit(self.lsm.major_compact(TABLE_BYTES, LATEST));
+            }
         }
     }
 
@@ -187,14 +261,14 @@ impl Tree {
     /// Deletes all rows, and frees their space. The index is 0 from the first step on.
     pub(crate) fn clear(&self) {
         if self.lsm.approximate_len() > 0 || self.applied() > 0 {
-            self.commit(0, Vec::new(), 0);
+            self.commit(0, Vec::new());
             self.sync();
             or_exit(self.lsm.drop_range::<&[u8], _>(..));
+            self.live_bytes.store(0, Relaxed);
             // The tree deletes its old files at its next flush.
-            self.commit(0, Vec::new(), 0);
+            self.commit(0, Vec::new());
             self.sync();
         }
-        self.deleted_bytes.store(0, Relaxed);
     }
 
     /// Writes new rows straight into tables. Their keys must ascend.
@@ -203,13 +277,18 @@ impl Tree {
         rows: impl Iterator<Item = Result<(Vec<u8>, Vec<u8>), E>>,
     ) -> Result<(), E> {
         let mut ingestion = or_exit(self.lsm.ingestion());
+        let mut bytes = 0;
         for row in rows {
             let (key, value) = row?;
+            bytes += row_bytes(key.len(), value.len());
             or_exit(ingestion.write(key, value));
         }
+        // The ingestion flushes by itself, and adds a run of its own.
+        self.sync();
         or_exit(ingestion.finish());
+        self.live_bytes.fetch_add(bytes, Relaxed);
         // This moves the tables to the last level, before a later table overlaps them and has them rewritten.
-        self.compact_once();
+        self.compact_once(&lock(&self.compaction));
         Ok(())
     }
 
@@ -223,15 +302,13 @@ impl Tree {
         self.lsm.active_memtable().size() * (1 + self.lsm.sealed_memtable_count() as u64)
     }
 
-    /// Estimates the bytes of the deleted rows. Their tombstones also tell of the deletions before a restart.
-    pub(crate) fn deleted_bytes(&self) -> u64 {
-        let share = 2.0 * self.lsm.tombstone_count() as f64 / self.lsm.approximate_len().max(1) as f64;
-        self.deleted_bytes.load(Relaxed).max((self.table_bytes() as f64 * share) as u64)
+    pub(crate) fn live_bytes(&self) -> u64 {
+        self.live_bytes.load(Relaxed)
     }
 
-    /// Estimates the most that a full compaction can free, because each written row may have replaced another.
-    pub(crate) fn freeable_bytes(&self) -> u64 {
-        self.deleted_bytes() + self.written_bytes.load(Relaxed)
+    /// Estimates what a full compaction would free.
+    pub(crate) fn garbage_bytes(&self) -> u64 {
+        if self.has_changed.load(Relaxed) { self.table_bytes().saturating_sub(self.live_bytes()) } else { 0 }
     }
 
     /// Does one step of the merges that new tables have made necessary. Returns true if there was one.
@@ -239,25 +316,29 @@ impl Tree {
         if !self.has_new_tables.swap(false, Relaxed) {
             return false;
         }
+        let has_merged = self.compact_once(&lock(&self.compaction));
+        self.has_new_tables.fetch_or(has_merged, Relaxed);
+        has_merged
+    }
+
+    /// Returns false if there was nothing to do.
+    fn compact_once(&self, _compaction: &MutexGuard<'_, ()>) -> bool {
         let shape =
             || (self.table_bytes(), array::from_fn::<_, LEVELS, _>(|at| self.lsm.level_table_count(at)));
         let former = shape();
-        self.compact_once();
-        let has_changed = shape() != former;
-        self.has_new_tables.fetch_or(has_changed, Relaxed);
-        has_changed
-    }
-
-    fn compact_once(&self) {
         let strategy = Leveled::default().with_l0_threshold(RUNS).with_table_target_size(TABLE_BYTES);
         or_exit(self.lsm.compact(Arc::new(strategy), LATEST));
+        shape() != former
     }
 
     /// Rewrites the tree without its deleted and overwritten rows.
     pub(crate) fn compact_fully(&self) {
-        self.deleted_bytes.store(0, Relaxed);
-        self.written_bytes.store(0, Relaxed);
+        self.has_changed.store(false, Relaxed);
         self.sync();
+        let _compaction = lock(&self.compaction);
         or_exit(self.lsm.major_compact(TABLE_BYTES, LATEST));
     }
 }
+
+#[cfg(test)]
+mod tests;

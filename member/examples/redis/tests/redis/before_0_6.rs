@@ -6,7 +6,9 @@ use std::{fs, thread};
 use raftring_testkit::release::V0_5;
 use raftring_testkit::{Ctl, wait_for, wait_until};
 
+use crate::cluster::Cluster;
 use crate::mixed::{Kept, Mixed, builds, directories, key_of, read_database};
+use crate::resources::{Volume, fill};
 
 /// Goal: no sweep of either release deletes rows of a replica that runs, or that either release has rebuilt.
 #[test]
@@ -133,4 +135,29 @@ fn keys_that_have_expired_in_0_5_are_deleted_after_the_last_member_is_upgraded()
         !fs::read(mixed.cluster.path("file")).expect("a file").windows(3).any(|bytes| bytes == b"old")
     });
     mixed.check(0, &new);
+}
+
+#[test]
+#[ignore = "long"]
+fn a_conversion_without_room_names_both_numbers_and_leaves_the_disk_as_it_was() {
+    let Some((old, new)) = builds(V0_5) else { return };
+    let mut cluster = Cluster::new(1, 2);
+    let Some(_volume) = Volume::mount(cluster.directory(0), 256) else { return };
+    cluster.start_program(&old.server, &[0]);
+    assert_eq!(fill(&cluster, 24, ""), Ok(()));
+    cluster.stop(0);
+    let volume = rustix::fs::statvfs(cluster.directory(0)).expect("a volume");
+    let other_data = vec![1; (volume.f_bavail * volume.f_frsize - (20 << 20)) as usize];
+    fs::write(cluster.path("0/other"), other_data).expect("a file");
+
+    let refused = cluster.command_of(&new.server, 0).output().expect("it starts");
+    let text = String::from_utf8_lossy(&refused.stderr);
+    assert!(text.contains("MiB, and the disk has") && !cluster.path("0/database/trees").exists(), "{text}");
+    cluster.start_program(&old.server, &[0]);
+    assert_eq!(cluster.exchange(0, "DBSIZE;"), ":384\r\n");
+    cluster.stop(0);
+
+    fs::remove_file(cluster.path("0/other")).expect("it is deleted");
+    cluster.start(&[0]);
+    assert_eq!(cluster.exchange(0, "DBSIZE;"), ":384\r\n");
 }

@@ -8,3 +8,4 @@ mod operations;
 mod released_0_5;
 mod released_0_6;
 mod resources;
+mod secrets;

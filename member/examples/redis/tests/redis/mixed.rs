@@ -97,9 +97,10 @@ pub(crate) fn read_database(cluster: &Cluster, at: usize) -> BTreeMap<ReplicaKey
     let read_tree = |dir: fs::DirEntry| {
         let key = u64::from_str_radix(&dir.file_name().to_string_lossy(), 16).expect("a key");
         let tree = lsm_tree::Config::new(dir.path(), Default::default(), Default::default()).open();
-        // The index of the last write has the key 0, and each row has 1 before its name.
+        // The index of the last write has the key 0, the count of live bytes has 0 0, and each row has 1 before its name.
         let rows = tree.expect("a tree").range(..[2], SeqNo::MAX, None);
         let rows = rows.map(|row| row.into_inner().expect("a row"));
+        let rows = rows.filter(|(key, _)| **key != [0, 0]);
         (
             ReplicaKey(key.to_be_bytes()),
             rows.map(|(key, value)| (key[1..].to_vec(), value.to_vec())).collect(),

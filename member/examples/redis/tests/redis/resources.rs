@@ -19,7 +19,7 @@ fn assert_peak_memory_below(member: &Process, mib: u64) {
 }
 
 /// Sets 16 keys for each MiB. Returns the first reply that is not OK.
-fn fill(cluster: &Cluster, mib: u64, options: &str) -> Result<(), String> {
+pub(crate) fn fill(cluster: &Cluster, mib: u64, options: &str) -> Result<(), String> {
     let value = "x".repeat(64 << 10);
     (0..mib).try_for_each(|round| {
         let requests = String::from_iter((0..16).map(|key| format!("SET {round}-{key} {value}{options};")));
@@ -111,10 +111,10 @@ fn clients_that_do_not_read_share_one_budget_and_hold_up_no_other() {
 }
 
 /// A small file system, which is unmounted when this is dropped.
-struct Volume(PathBuf);
+pub(crate) struct Volume(PathBuf);
 
 impl Volume {
-    fn mount(path: PathBuf, mib: u64) -> Option<Self> {
+    pub(crate) fn mount(path: PathBuf, mib: u64) -> Option<Self> {
         fs::create_dir(&path).expect("a directory");
         let size = format!("size={mib}m");
         let mount = Command::new("mount").args(["-t", "tmpfs", "-o", &size, "tmpfs"]).arg(&path).output();
@@ -155,4 +155,33 @@ fn a_volume_takes_many_times_its_size_in_overwrites_and_a_full_one_is_freed_at_a
     cluster.start(&[0]);
     assert_eq!(cluster.exchange(0, "DBSIZE;"), format!(":{}\r\n", 16 * DATA_MIB));
     eventually(|| fill(&cluster, 1, "").is_ok());
+}
+
+#[test]
+#[ignore = "long"]
+fn a_full_volume_takes_deletions_and_then_frees_itself() {
+    const VOLUME_MIB: u64 = 96;
+    let mut cluster = Cluster::new(1, 4);
+    let Some(_volume) = Volume::mount(cluster.directory(0), VOLUME_MIB) else { return };
+    cluster.start(&[0]);
+    let value = "x".repeat(64 << 10);
+    let mut stored = 0;
+    while cluster.exchange(0, &format!("SET {stored} {value};")) == "+OK\r\n" {
+        stored += 1;
+    }
+    for key in 0..stored {
+        assert_eq!(cluster.exchange(0, &format!("DEL {key};")), ":1\r\n");
+    }
+    eventually(|| fill(&cluster, VOLUME_MIB / 8, "").is_ok());
+}
+
+#[test]
+#[ignore = "long"]
+fn keys_that_were_rewritten_give_their_space_back() {
+    let cluster = Cluster::of_one(2);
+    for options in [" EX 1000", " EX 1000", " EX 1"] {
+        assert_eq!(fill(&cluster, 8, options), Ok(()));
+        cluster.ctl("snapshot");
+    }
+    eventually(|| cluster.database_bytes(0) < MIB);
 }
