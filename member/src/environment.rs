@@ -7,11 +7,15 @@ use std::path::Path;
 
 use raftring::Tls;
 
+use crate::config::TOKEN_BYTES;
 use crate::stderr::{LEVEL_VARIABLE, Verbosity};
 use crate::{Config, Failure, os_error};
 
 /// A file of this size or more is refused as a token file.
 const TOKEN_FILE_BYTES_MAX: u64 = 8 << 10;
+
+const NO_TOKEN_FILE: &str = "the token's file does not exist. Its name is not shown, because that may be the token itself: \
+    give the path of a file with the token";
 
 impl Config {
     /// Sets [`Config::admin_token`] and [`Config::tls`] from the environment variables that `raftring-ctl` reads, too. It also
@@ -84,9 +88,18 @@ pub fn read_token(path: impl AsRef<Path>) -> Result<String, Failure> {
     let mut bytes = Vec::new();
     let wrong = |advice| Failure::Config { setting: "admin_token", advice };
     let read = os_error::open(path).and_then(|file| file.take(TOKEN_FILE_BYTES_MAX).read_to_end(&mut bytes));
-    read.map_err(|error| wrong(error.to_string()))?;
+    // A name that leads nowhere may be the token itself.
+    let is_too_short = path.as_os_str().len() < *TOKEN_BYTES.start();
+    let is_path = || {
+        is_too_short || path.is_symlink() || path.exists() || path.parent().is_some_and(is_named_directory)
+    };
+    read.map_err(|error| wrong(if is_path() { error.to_string() } else { NO_TOKEN_FILE.to_owned() }))?;
     let token = token_in(&bytes).filter(|_| (bytes.len() as u64) < TOKEN_FILE_BYTES_MAX);
     token.ok_or_else(|| wrong(format!("{} must have the token and nothing else", path.display())))
+}
+
+fn is_named_directory(path: &Path) -> bool {
+    path.file_name().is_some() && path.is_dir()
 }
 
 /// Returns the only word in `file`, whose byte order mark selects the encoding.

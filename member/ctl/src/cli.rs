@@ -34,6 +34,7 @@ pub(crate) struct Cli {
     pub(crate) connection: Connection,
 }
 
+// A secret may begin with a hyphen, as a key's text does. The parser would otherwise print it as an unknown flag.
 #[derive(Args)]
 #[command(next_help_heading = "Connection")]
 pub(crate) struct Connection {
@@ -41,19 +42,19 @@ pub(crate) struct Connection {
     #[arg(long, short, global = true, env = "RAFTRING_ENDPOINTS", value_name = "URLS", alias = "endpoint")]
     pub(crate) endpoints: Vec<String>,
     /// The members' admin token. Other users can see arguments, so prefer the variable RAFTRING_TOKEN
-    #[arg(long, global = true, conflicts_with = "token_file")]
+    #[arg(long, global = true, conflicts_with = "token_file", allow_hyphen_values = true)]
     pub(crate) token: Option<String>,
     /// A file with the token [env: RAFTRING_TOKEN_FILE]
-    #[arg(long, global = true, value_name = "FILE")]
+    #[arg(long, global = true, value_name = "FILE", allow_hyphen_values = true)]
     pub(crate) token_file: Option<PathBuf>,
     /// The client certificate for https URLs [env: RAFTRING_CERT]
-    #[arg(long, global = true, value_name = "FILE")]
+    #[arg(long, global = true, value_name = "FILE", allow_hyphen_values = true)]
     pub(crate) cert: Option<PathBuf>,
     /// Its private key [env: RAFTRING_KEY]
-    #[arg(long, global = true, value_name = "FILE")]
+    #[arg(long, global = true, value_name = "FILE", allow_hyphen_values = true)]
     pub(crate) key: Option<PathBuf>,
     /// The CA of the members' certificates; by default those of the system [env: RAFTRING_CACERT]
-    #[arg(long, global = true, value_name = "FILE")]
+    #[arg(long, global = true, value_name = "FILE", allow_hyphen_values = true)]
     pub(crate) cacert: Option<PathBuf>,
     /// Accept any certificate of a member. Only for experiments
     #[arg(long, global = true)]

@@ -11,17 +11,20 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::version::{TLS12, TLS13};
 use rustls::{Error, SupportedCipherSuite, SupportedProtocolVersion};
 
+use super::certificate::Certificate;
 use super::expiry::expiries;
 use super::files::{File, Files};
 use super::verifier::Verifier;
 use super::vocabulary::Vocabulary;
 use crate::net::resolve::{Resolver, look_up_name};
 use crate::sync::RwLock;
-use crate::tls::{Tls, TlsError, TlsFileError, TlsVersion};
+use crate::tls::{READ_ONLY_UNIT, Tls, TlsError, TlsFileError, TlsVersion};
 
 /// What this member needs for TLS connections. One for each transport.
 pub(crate) struct Credentials {
     pub(super) settings: Tls,
+    /// False for a client that only sends requests. Such a client may have a read-only certificate.
+    is_of_member: bool,
     current: RwLock<Current>,
     /// Looks up the names of members that connect.
     pub(super) names: Resolver<String>,
@@ -37,9 +40,18 @@ struct Current {
 impl Credentials {
     /// Reads all files and checks all settings. Must be called by a thread that is not pinned, as [`Resolver::new`].
     pub(crate) fn load(settings: &Tls) -> Result<Self, TlsFileError> {
+        Self::new(settings, false)
+    }
+
+    /// Like `load`, but refuses a read-only certificate, now and at each reload.
+    pub(crate) fn load_for_member(settings: &Tls) -> Result<Self, TlsFileError> {
+        Self::new(settings, true)
+    }
+
+    fn new(settings: &Tls, is_of_member: bool) -> Result<Self, TlsFileError> {
         check(settings)?;
-        let current = RwLock::new(Current::load(settings)?);
-        Ok(Self { settings: settings.clone(), current, names: Resolver::new(look_up_name) })
+        let current = RwLock::new(Current::load(settings, is_of_member)?);
+        Ok(Self { settings: settings.clone(), is_of_member, current, names: Resolver::new(look_up_name) })
     }
 
     fn current(&self) -> RwLockReadGuard<'_, Current> {
@@ -48,7 +60,7 @@ impl Credentials {
 
     /// Reloads all files, for new connections. If any file cannot be used, nothing changes.
     pub(crate) fn reload(&self) -> Result<(), TlsFileError> {
-        let new = Current::load(&self.settings)?;
+        let new = Current::load(&self.settings, self.is_of_member)?;
         *self.current.write() = new;
         Ok(())
     }
@@ -87,7 +99,7 @@ impl Credentials {
 }
 
 impl Current {
-    fn load(settings: &Tls) -> Result<Self, TlsFileError> {
+    fn load(settings: &Tls, is_of_member: bool) -> Result<Self, TlsFileError> {
         let files = Files::read(settings)?;
         let mut provider = provider();
         let own = certified_key(&files, "cert_file", "key_file", &provider)?
@@ -96,6 +108,9 @@ impl Current {
         let verifier = Arc::new(verifier(settings, &files, &provider)?);
         let mut chains = vec![("cert_file", &own.cert[..])];
         chains.extend(other.as_ref().map(|other| ("client_cert_file", &other.cert[..])));
+        if is_of_member {
+            refuse_read_only(&chains, &files)?;
+        }
         let expiries = expiries(&chains, &verifier);
         if !settings.cipher_suites.is_empty() {
             provider.cipher_suites = cipher_suites(&settings.cipher_suites, &provider.cipher_suites)?;
@@ -135,7 +150,7 @@ impl Current {
 }
 
 impl Tls {
-    /// Checks all settings and reads all files, as `Transport::start` does.
+    /// Checks all settings and reads all files, as `Transport::start` does. Only that call also refuses a read-only certificate.
     ///
     /// # Errors
     /// Names the first setting or file that cannot be used, and says what to do.
@@ -216,6 +231,19 @@ fn certified_key(
             .error("the key of another certificate: this member's certificate must be the first in its file"),
         error => certificate.error(format!("the first certificate cannot be used: {error}")),
     })
+}
+
+/// The other members would refuse such a certificate, unless they are of a release that ignores the mark.
+fn refuse_read_only(chains: &[(&str, &[CertificateDer<'_>])], files: &Files) -> Result<(), TlsFileError> {
+    for (setting, chain) in chains {
+        let is_marked = chain.iter().filter_map(Certificate::parse).any(|it| it.is_read_only());
+        if is_marked && let Some(file) = files.get(setting) {
+            return Err(file.error(format!(
+                "a certificate has OU={READ_ONLY_UNIT}, and so cannot be a member's: issue one without that mark"
+            )));
+        }
+    }
+    Ok(())
 }
 
 fn verifier(settings: &Tls, files: &Files, provider: &CryptoProvider) -> Result<Verifier, TlsFileError> {

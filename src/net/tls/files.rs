@@ -49,6 +49,9 @@ impl Files {
 impl File {
     fn read(setting: &'static str, path: &Path) -> Result<Self, TlsFileError> {
         let contents = fs::read(path).map_err(|error| {
+            if !is_safe_to_show(path) {
+                return TlsFileError { setting, file: None, advice: NO_PATH.to_owned() };
+            }
             let advice = unreadable(path, &error);
             TlsFileError { setting, file: Some(path.to_owned()), advice }
         })?;
@@ -163,6 +166,25 @@ fn continues_behind_begin(line: &str) -> bool {
 
 /// The first byte of everything in DER format.
 const SEQUENCE: u8 = 0x30;
+
+const NO_PATH: &str = "no such file exists. The value is not shown, because it may be a private key: \
+    give the path of a PEM file, and not its text";
+
+/// The longest extension of a file's name, such as `pkcs12`.
+const EXTENSION_BYTES_MAX: usize = 6;
+
+/// The longest path of a missing file that is shown although nothing says that it is a path. A private key in Base64
+/// is at least 64 bytes long.
+const BARE_PATH_BYTES_MAX: usize = 63;
+
+/// False if the setting may have a key in place of a path, as PEM or in Base64. Neither has a dot.
+fn is_safe_to_show(path: &Path) -> bool {
+    let has_extension = path.extension().is_some_and(|it| it.len() <= EXTENSION_BYTES_MAX);
+    let is_in_directory = path.parent().is_some_and(|it| it.file_name().is_some() && it.is_dir());
+    let is_short = path.as_os_str().len() <= BARE_PATH_BYTES_MAX;
+    let is_pem = path.to_string_lossy().contains("-----");
+    fs::symlink_metadata(path).is_ok() || !is_pem && (has_extension || is_in_directory || is_short)
+}
 
 fn unreadable(path: &Path, error: &Error) -> String {
     match error.kind() {

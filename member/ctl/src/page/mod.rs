@@ -20,7 +20,7 @@ use crate::cli::Column;
 use crate::client::Client;
 use crate::exit::{Exit, Problem};
 use crate::history::{HistoryReader, gaps};
-use crate::output::{Output, second};
+use crate::output::{Output, escape, second};
 use crate::pace::Pace;
 use crate::partial;
 use crate::report::get_patiently;
@@ -57,8 +57,9 @@ pub(crate) fn save(client: &Client, out: &Output, file: &Path) -> Result<(), Pro
         metrics: survey.ask_each(|address, _| fetch_metrics(client, address)),
         survey,
     };
-    write(file, &page(&facts).into_string())
-        .map_err(|error| Exit::Failed.because(error).at(file.display()))?;
+    // Markup is escaped already, but a browser would obey a mark that changes the direction of text.
+    let lines = Vec::from_iter(page(&facts).into_string().split('\n').map(escape));
+    write(file, &lines.join("\n")).map_err(|error| Exit::Failed.because(error).at(file.display()))?;
     let problems = facts.assessment.problems.len();
     let line =
         format!("Saved {}, with {problems} problem{}.", file.display(), if problems == 1 { "" } else { "s" });

@@ -19,7 +19,7 @@ fn troubled_page(site: &mut Site) -> String {
     members[0].write(0, "a secret of the application");
     site.expect(0, "allow a:1");
     members[1].faults.panics.store(true, SeqCst);
-    members[0].write(5, format!("poison{MARKUP}"));
+    members[0].write(5, format!("poison{MARKUP}\u{202e}"));
     drop(members.pop());
     wait_for("the page has the panic and the call", || {
         site.expect(0, "report cluster.html");
@@ -45,7 +45,7 @@ fn the_page_has_problems_and_settings_but_no_secret_and_no_markup_of_others() {
     ] {
         has(&page, part);
     }
-    for part in [TOKEN, "a secret of", "<script", "<img", "href="] {
+    for part in [TOKEN, "\u{202e}", "a secret of", "<script", "<img", "href="] {
         assert!(!page.contains(part), "the page has {part}");
     }
 }

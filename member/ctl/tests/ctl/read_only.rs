@@ -3,12 +3,13 @@
 use std::fs;
 use std::time::Duration;
 
-use raftring_member::Config;
 use raftring_member::raftring::{Cores, CoresConfig, GetOptions, Tls, get, post};
+use raftring_member::{Config, Member};
 use raftring_testkit::{PATIENCE, wait_until};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, Issuer, KeyPair};
 
 use crate::fixtures::{Site, has};
+use crate::sharded::Part;
 
 /// Each certificate is marked as a CA, as `openssl req -x509` does by default.
 fn params(site: &Site, name: &str) -> CertificateParams {
@@ -53,14 +54,18 @@ fn it_can_look_and_can_neither_change_nor_copy_nor_act_as_a_member() {
     unmarked.is_ca = IsCa::NoCa;
     issue(&site, "unmarked", unmarked, &reader, &reader.pem());
 
-    let open = |at: usize, name| {
+    let config_of = |at: usize, name| {
         let url = site.url(at).replace("http", "https");
         let mut config = Config::new("shop", &url, [&url]);
         config.tls = Some(tls(&site, name));
         config.election_timeout = Duration::from_millis(200);
-        (site.open(name, config), url)
+        (config, url)
     };
-    let [(_member, url), (_impostor, impostor_url)] = [open(0, "admin"), open(1, "reader")];
+    let (config, url) = config_of(0, "admin");
+    let _member = site.open("admin", config);
+    let refused =
+        Member::open(site.path("reader"), config_of(1, "reader").0, Part(Vec::new(), Default::default()));
+    has(&refused.expect_err("it is no member's").to_string(), "OU=raftring-read-only");
     site.set("RAFTRING_ENDPOINTS", &url);
     site.set("RAFTRING_CACERT", "ca");
     let with = |name: &str, command: &str| format!("{command} --cert {name}.crt --key {name}.key");
@@ -76,7 +81,6 @@ fn it_can_look_and_can_neither_change_nor_copy_nor_act_as_a_member() {
         has(&site.expect(6, &with("reader", command)), "read-only");
     }
     has(&site.expect(6, &with("unmarked", "allow b:1")), "refuses the certificate");
-    has(&site.expect(6, &with("admin", &format!("status -e {impostor_url}"))), "OU=raftring-read-only");
 
     let cores = Cores::start(&CoresConfig::unpinned(1)).expect("a core");
     let mut options = GetOptions::within(PATIENCE);
