@@ -49,6 +49,8 @@ pub(crate) trait Dir: Clone {
     fn create_child(&self, name: &str) -> io::Result<Self>;
     /// Removes a subdirectory with all its contents.
     fn remove_child(&self, name: &str) -> io::Result<()>;
+    /// Returns the space that the files in this directory and below it take. Files that cannot be examined do not count.
+    fn total_bytes(&self) -> u64;
 }
 
 pub(crate) trait File {

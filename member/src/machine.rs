@@ -145,6 +145,16 @@ pub trait Sharded: StateMachine<Answer = Vec<u8>> {
         self.query(query)
     }
 
+    /// Returns true for a write that frees space, such as a deletion. A shard whose disks are
+    /// [full](crate::Refusal::ShardIsFull) refuses all other writes, but takes these until the disks are exhausted. So they must be
+    /// small, and store nothing.
+    ///
+    /// The member asks only while the shard is full. The method must return quickly, and a panic counts as false.
+    fn frees_space(write: &[u8]) -> bool {
+        let _ = write;
+        false
+    }
+
     /// Deletes all data whose key `is_own` rejects. A key is what the application passes to [`Shards::of`](crate::Shards::of).
     ///
     /// Only a backup that is [split](crate::split_backup) into more shards needs this method: see

@@ -240,6 +240,8 @@ pub(crate) enum Rule {
     CutOffMemberAsksOthers,
     /// A shard whose majority is on full disks refuses writes, and still takes membership changes.
     FullShardTakesChanges,
+    /// A shard whose majority is on full disks takes the writes that free space.
+    FullShardFreesSpace,
     /// A member refuses writes early enough to keep the room for one snapshot.
     FullDiskKeepsSnapshotRoom,
     /// Replicas move away from a disk that is filling.
@@ -342,6 +344,12 @@ pub(crate) enum Rule {
     CopyHasNoSay,
     /// A copy that may have been made from a replica that differs counts as different too.
     CopyIsSuspected,
+    /// A copy adds no weight to the digest of its source until a check has vouched for it.
+    CopyIsNoWitness,
+    /// A replica installs no snapshot of one that differs, and a copy counts as different once its source does.
+    DoubtTravelsWithState,
+    /// A replica that its shard had at a verdict, a choice or a recovery is never deleted.
+    DoubtedReplicaIsKept,
     /// A rebalance moves no further replica of a shard while its last copy may have a difference that is not found yet.
     RebalanceAwaitsComparison,
     /// A replica that differs relays the calls of its member.

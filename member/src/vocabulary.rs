@@ -29,9 +29,9 @@ impl Vocabulary {
         (self.0)(name).unwrap_or(default)
     }
 
-    /// The application's word for `tls` stands for all fields of `Tls`. The path in the text tells the files apart.
+    /// The application's word for `tls` stands for each field of `Tls` that has no word of its own.
     pub(crate) fn describe_tls_file(self, mut error: TlsFileError) -> String {
-        match (self.0)("tls") {
+        match (self.0)(error.setting).or_else(|| (self.0)("tls")) {
             Some(name) => {
                 error.setting = name;
                 error.to_string()
@@ -69,6 +69,10 @@ impl Vocabulary {
         let url = self.name("url");
         let listen = self.name("listen");
         Failure::Start(match error {
+            // A missing file may still appear, but no restart cures a wrong setting.
+            StartError::Tls(TlsFileError { setting, file: None, advice }) => {
+                return Failure::Config { setting, advice };
+            }
             StartError::Bind { address, error } if error.kind() == io::ErrorKind::AddrNotAvailable => {
                 format!(
                     "cannot listen on {address}, which is no address of this machine: correct {url}, or set {listen} if \

@@ -137,6 +137,11 @@ fn stream(
     let fetched = fetched.map_err(|problem: Problem| problem.at("the output is no whole backup"))?;
     let (_, lines) = plan.describe("to standard output", &fetched);
     lines.iter().for_each(|line| note(line));
+    if fetched.is_different {
+        return Err(
+            Exit::Unhealthy.because("the output is from a replica that differs: keep your last backup")
+        );
+    }
     Ok(())
 }
 

@@ -1,6 +1,7 @@
 //! The commands that change the members or their leader.
 
 use raftring_member::status_report::ClusterKind;
+use raftring_member::status_report::Report;
 use serde_json::{Value, json};
 
 use crate::client::Client;
@@ -168,7 +169,10 @@ fn describe_removal(survey: &Survey, url: &String, voters: &[String]) {
     } else if survey.find(url).is_ok() {
         note(&format!("{url} is running, and will stop."));
     }
-    if survey.find(url).is_ok_and(|(_, report)| !report.set_aside().is_empty()) {
+    let keeps_replicas = |report: &Report| {
+        !report.set_aside().is_empty() || report.shards.as_ref().is_some_and(|it| !it.kept.is_empty())
+    };
+    if survey.find(url).is_ok_and(|(_, report)| keeps_replicas(report)) {
         note(&format!(
             "Warning: {url} has replicas that are set aside. After the removal `status` no longer reports them."
         ));

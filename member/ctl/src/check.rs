@@ -5,6 +5,7 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Mutex;
 
 use raftring_member::status_report::Report;
+use raftring_member::tally::{Ruling, Witness, tally};
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -40,24 +41,14 @@ struct Verdict {
     unstored: Option<String>,
     /// The replicas with those digests, by the URLs of their members.
     #[serde(skip)]
-    replicas: BTreeMap<String, Replica>,
-}
-
-#[derive(Clone, Copy, Default)]
-struct Replica {
-    id: Option<u64>,
-    /// The replica already counts as different, and so has no say.
-    is_marked: bool,
-    /// The replica has just been copied, and so adds no weight to the digest of its source.
-    is_copy: bool,
+    replicas: BTreeMap<String, (Witness, Ruling)>,
 }
 
 /// A digest, with the URL of its member and the index at which that member has applied the check.
 struct Found {
     url: String,
     index: u64,
-    digest: String,
-    replica: Replica,
+    witness: Witness,
 }
 
 /// A member that has responded, and the address at which it has responded.
@@ -193,7 +184,7 @@ pub(crate) fn doubt_sources(client: &Client, survey: &Survey, shard: u16, url: &
         note(&format!("shard {shard}: the other replicas could not be compared"));
         return None;
     }
-    fetch_digests(client, &others, Some(shard), id).doubt()
+    fetch_digests(client, &others, Some(shard), id, false).doubt()
 }
 
 fn with_replica(survey: &Survey, shard: Option<u16>) -> Vec<Responder<'_>> {
@@ -207,16 +198,23 @@ fn call(client: &Client, (address, report): Responder<'_>, order: &Value) -> Res
 }
 
 /// Fetches and judges the digests of a check that has begun.
-fn fetch_digests(client: &Client, members: &[Responder<'_>], shard: Option<u16>, id: u64) -> Verdict {
+fn fetch_digests(
+    client: &Client,
+    members: &[Responder<'_>],
+    shard: Option<u16>,
+    id: u64,
+    has_asked_all: bool,
+) -> Verdict {
     let mut verdict = Verdict { shard, ..Verdict::default() };
     let mut found = Vec::new();
     for &member in members {
         let url = member.1.url.clone();
         match call(client, member, &json!({"call": "digest", "shard": shard, "check": id})) {
             Ok(Outcome { index: 0, .. }) => _ = verdict.unchecked.insert(url, MISSED.to_owned()),
-            Ok(Outcome { index, digest: Some(digest), replica, marked, copy, .. }) => {
-                let replica = Replica { id: replica, is_marked: marked, is_copy: copy };
-                found.push(Found { url, index, digest, replica });
+            Ok(Outcome { index, digest: Some(digest), replica, marked, copy, source, .. }) => {
+                let source = source.or(copy.then_some(UNKNOWN_SOURCE));
+                let witness = Witness { id: replica, digest, is_marked: marked, source };
+                found.push(Found { url, index, witness });
             }
             Ok(_) => {
                 verdict.without_digest.push(url.clone());
@@ -225,27 +223,38 @@ fn fetch_digests(client: &Client, members: &[Responder<'_>], shard: Option<u16>,
             Err(problem) => _ = verdict.unchecked.insert(url, problem.message),
         }
     }
-    verdict.judge(found);
+    verdict.judge(found, has_asked_all);
     verdict
 }
 
 /// Finishes a check that has begun, and stores its result if that changes which replicas differ.
 fn compare(client: &Client, survey: &Survey, shard: Option<u16>, id: u64) -> Result<Verdict, Problem> {
     let members = with_replica(survey, shard);
-    let mut verdict = fetch_digests(client, &members, shard, id);
+    let mut verdict = fetch_digests(client, &members, shard, id, silent_members(survey).is_empty());
     if let Some(url) = verdict.without_digest.first().filter(|_| verdict.digests.is_empty()) {
         let cause = "refused: its state machine offers no digest: implement `StateMachine::digest`";
         return Err(Exit::Refused.because(cause).at(url));
     }
-    let is_complete = verdict.unchecked.is_empty() && silent_members(survey).is_empty();
-    let changes = verdict.changes(is_complete);
-    if changes.is_empty() && verdict.different.is_empty() && verdict.replicas.values().any(|it| it.is_marked)
-    {
+    vouch_for_copies(client, survey, &verdict);
+    let changes = verdict.changes();
+    let has_marked = verdict.replicas.values().any(|(witness, _)| witness.is_marked);
+    if changes.is_empty() && verdict.different.is_empty() && has_marked {
         verdict.unstored = Some(NO_WITNESS.to_owned());
     } else if !changes.is_empty() {
         verdict.unstored = store(client, survey, &verdict, &changes).err().map(|problem| problem.message);
     }
     Ok(verdict)
+}
+
+/// This comes before the verdict, so that no right copy inherits the difference of its source. A copy that misses the call stays a
+/// copy, which is safe.
+fn vouch_for_copies(client: &Client, survey: &Survey, verdict: &Verdict) {
+    for (url, (witness, ruling)) in &verdict.replicas {
+        let source = witness.source.filter(|source| *source != UNKNOWN_SOURCE);
+        if let (true, Some(source), Ok(member)) = (ruling.is_vouched, source, survey.find(url)) {
+            let _ = call(client, member, &json!({"call": "vouch", "shard": verdict.shard, "source": source}));
+        }
+    }
 }
 
 /// The table takes all changes at once. Without shards, and in release 0.5.0, each member stores its own.
@@ -258,10 +267,13 @@ fn store(
     let Verdict { shard, index, .. } = verdict;
     let differs = |url: &String| verdict.different.contains(url);
     if survey.reports().all(|(_, report)| report.stores_verdicts()) {
-        let judged = verdict.replicas.iter().filter(|(url, it)| !it.is_marked || changes.contains(url));
+        let judged = verdict.replicas.iter().filter(|(url, (it, _))| !it.is_marked || changes.contains(url));
         let ids = |is_different| {
             Vec::from_iter(
-                judged.clone().filter(|(url, _)| differs(url) == is_different).filter_map(|(_, it)| it.id),
+                judged
+                    .clone()
+                    .filter(|(url, _)| differs(url) == is_different)
+                    .filter_map(|(_, (it, _))| it.id),
             )
         };
         let order = json!({"call": "judge", "shard": shard, "index": index, "different": ids(true), "equal": ids(false)});
@@ -275,6 +287,9 @@ fn store(
     Vec::from_iter(changes.iter().map(mark)).into_iter().collect()
 }
 
+/// No replica has this id.
+const UNKNOWN_SOURCE: u64 = 0;
+
 const NO_WITNESS: &str = "each compared replica counts as different, and too few were compared to clear that: see `raftring-ctl status`";
 
 const MISSED: &str = "it has missed the check, as when it restarts, gets a snapshot, or more than four checks run: check again";
@@ -282,44 +297,28 @@ const MISSED: &str = "it has missed the check, as when it restarts, gets a snaps
 const NO_DIGEST: &str = "`digest` has failed, as with a damaged database: see the log of that member";
 
 impl Verdict {
-    fn judge(&mut self, found: Vec<Found>) {
+    /// `has_asked_all` says that every replica was asked for its digest.
+    fn judge(&mut self, mut found: Vec<Found>, has_asked_all: bool) {
         self.index = found.iter().map(|it| it.index).max().unwrap_or(0);
-        for Found { url, index, digest, replica } in found {
-            if index == self.index {
-                self.digests.insert(url.clone(), digest);
-                self.replicas.insert(url, replica);
-            } else {
-                self.unchecked.insert(url, MISSED.to_owned());
-            }
+        for missed in found.extract_if(.., |it| it.index != self.index) {
+            self.unchecked.insert(missed.url, MISSED.to_owned());
         }
-        if self.digests.values().min() != self.digests.values().max() {
-            let right = self.digest_of_majority();
-            let wrong = self.digests.iter().filter(|(_, digest)| Some(*digest) != right);
-            self.different = wrong.map(|(url, _)| url.clone()).collect();
+        let witnesses = Vec::from_iter(found.iter().map(|it| it.witness.clone()));
+        let rulings = tally(&witnesses, has_asked_all && self.unchecked.is_empty());
+        for (Found { url, witness, .. }, ruling) in found.into_iter().zip(rulings) {
+            self.digests.insert(url.clone(), witness.digest.clone());
+            self.replicas.insert(url, (witness, ruling));
         }
+        let outvoted = self.replicas.iter().filter(|(_, (_, ruling))| ruling.is_outvoted);
+        self.different = outvoted.map(|(url, _)| url.clone()).collect();
     }
 
-    /// Each digest weighs as much as the replicas that have it and have a say, without the copies, and at least 1.
-    fn digest_of_majority(&self) -> Option<&String> {
-        let mut originals = BTreeMap::<&String, usize>::new();
-        for (url, replica) in self.replicas.iter().filter(|(_, it)| !it.is_marked) {
-            *originals.entry(&self.digests[url]).or_default() += usize::from(!replica.is_copy);
-        }
-        let weights = originals.into_iter().map(|(digest, count)| (digest, count.max(1)));
-        let weights = Vec::from_iter(weights);
-        let total: usize = weights.iter().map(|(_, weight)| weight).sum();
-        weights.into_iter().find(|(_, weight)| 2 * weight > total).map(|(digest, _)| digest)
-    }
-
-    /// The members whose replica begins or ends to count as different. It ends if the replica agrees with those that have a say, or
-    /// if all replicas were compared and agree.
-    fn changes(&self, is_complete: bool) -> BTreeSet<&String> {
-        let may_clear = self.digest_of_majority().is_some() || is_complete && self.replicas.len() > 1;
-        let changes = |(url, replica): &(&String, &Replica)| match self.different.contains(url) {
-            true => !replica.is_marked,
-            false => replica.is_marked && may_clear,
+    /// The members whose replica begins or ends to count as different.
+    fn changes(&self) -> BTreeSet<&String> {
+        let changes = |(witness, ruling): &(Witness, Ruling)| {
+            ruling.is_cleared || ruling.is_outvoted && !witness.is_marked
         };
-        self.replicas.iter().filter(changes).map(|(url, _)| url).collect()
+        self.replicas.iter().filter(|(_, replica)| changes(replica)).map(|(url, _)| url).collect()
     }
 
     /// Says why the replicas are not known to be equal. A state machine that offers no digest raises no doubt.
@@ -364,14 +363,13 @@ impl Verdict {
 mod tests {
     use super::*;
 
-    /// A member whose name ends in `!` has a replica that counts as different, and one that ends in `+` has a copy.
     fn judged(found: &[(&str, u64, &str)]) -> Verdict {
         let found_of = |&(url, index, digest): &(&str, u64, &str)| {
-            let replica = Replica { id: None, is_marked: url.ends_with('!'), is_copy: url.ends_with('+') };
-            Found { url: url.to_owned(), index, digest: digest.to_owned(), replica }
+            let witness = Witness { digest: digest.to_owned(), ..Witness::default() };
+            Found { url: url.to_owned(), index, witness }
         };
         let mut verdict = Verdict::default();
-        verdict.judge(found.iter().map(found_of).collect());
+        verdict.judge(found.iter().map(found_of).collect(), true);
         verdict
     }
 
@@ -391,21 +389,6 @@ mod tests {
                 "Only one replica of 2 shards was checked, and compared with no other."
             ]
         );
-    }
-
-    #[test]
-    fn neither_a_replica_that_differs_nor_a_new_copy_outvotes_another_one() {
-        let marked = judged(&[("a!", 7, "x"), ("b", 7, "y"), ("c!", 7, "x"), ("d!", 7, "y")]);
-        assert_eq!(marked.different, ["a!", "c!"]);
-        assert_eq!(Vec::from_iter(marked.changes(false)), ["d!"]);
-        assert_eq!(judged(&[("a", 7, "x"), ("b", 7, "y"), ("c+", 7, "x")]).different, ["a", "b", "c+"]);
-    }
-
-    #[test]
-    fn replicas_that_all_count_as_different_are_cleared_only_by_a_complete_check() {
-        let equal = judged(&[("a!", 7, "x"), ("b!", 7, "x")]);
-        assert_eq!([false, true].map(|is_complete| equal.changes(is_complete).len()), [0, 2]);
-        assert!(judged(&[("a!", 7, "x")]).changes(true).is_empty());
     }
 
     #[test]

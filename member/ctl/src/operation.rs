@@ -65,8 +65,10 @@ pub(crate) struct Outcome {
     pub(crate) replica: Option<u64>,
     /// The replica counts as different.
     pub(crate) marked: bool,
-    /// The replica was copied from another one, and has not agreed with all the others since.
+    /// The replica was copied from another one, and its answers have not agreed with those of all the others since.
     pub(crate) copy: bool,
+    /// The id of the replica of which this one is a copy, until a check vouches for it. Release 0.6.0 sends only `copy`.
+    pub(crate) source: Option<u64>,
 }
 
 /// An operation has not succeeded.

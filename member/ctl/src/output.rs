@@ -6,6 +6,7 @@ use std::io::{self, IsTerminal as _, Write as _};
 use std::time::{Duration, SystemTime};
 
 use jiff::Timestamp;
+pub(crate) use raftring_member::escape;
 use serde_json::Value;
 
 use crate::exit::{Exit, Problem};
@@ -73,21 +74,6 @@ pub(crate) fn confirm(question: &str) -> Result<(), Problem> {
         Ok("y" | "yes") => Ok(()),
         _ => Err(Exit::Usage.because("nothing was changed")),
     }
-}
-
-/// Escapes what a terminal would not simply print: control characters, invisible ones, and bytes that are not UTF-8.
-pub(crate) fn escape(text: impl AsRef<[u8]>) -> String {
-    let mut escaped = String::new();
-    for chunk in text.as_ref().utf8_chunks() {
-        for character in chunk.valid().chars() {
-            match character {
-                '"' | '\'' | '\\' => escaped.push(character),
-                _ => escaped.extend(character.escape_debug()),
-            }
-        }
-        chunk.invalid().iter().for_each(|byte| _ = write!(escaped, "\\x{byte:02x}"));
-    }
-    escaped
 }
 
 /// Returns the value as one line of ASCII. JSON itself would leave some control characters as they are.

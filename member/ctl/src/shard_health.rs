@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use indicatif::HumanBytes;
 use jiff::Timestamp;
 use raftring_member::status_report::{ClusterKind, Shards, Spread};
 use serde_json::{Value, json};
@@ -90,7 +91,7 @@ impl<'a> ShardHealth<'a> {
     }
 
     pub(crate) fn notes(&self) -> Vec<String> {
-        let mut notes = Vec::from_iter(self.under_replicated_line());
+        let mut notes = Vec::from_iter(self.under_replicated_line().into_iter().chain(self.kept_lines()));
         let Some(Spread { moving, moves_left, obstacle, absent, suspended_until, .. }) = self.spread else {
             return notes;
         };
@@ -113,6 +114,19 @@ impl<'a> ShardHealth<'a> {
             notes.push(format!("moves are suspended until {end}: `resume-moves` ends that"));
         }
         notes
+    }
+
+    /// A member deletes none of these directories, so the operator must know what they cost.
+    fn kept_lines(&self) -> impl Iterator<Item = String> {
+        self.reports.iter().filter(|(_, shards)| !shards.kept.is_empty()).map(|(url, shards)| {
+            let describe = |(name, bytes): &(String, u64)| format!("{name} ({})", HumanBytes(*bytes));
+            format!(
+                "{url} keeps former replicas, and their rows in a shared database: {}; once you know that the right state \
+                 serves, run `rm -r {}` in its data directory, and likewise for any others",
+                short_names(&Vec::from_iter(shards.kept.iter().map(describe))),
+                shards.kept[0].0
+            )
+        })
     }
 
     fn leaderless_lines(&self) -> impl Iterator<Item = String> {

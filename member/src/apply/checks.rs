@@ -1,9 +1,11 @@
 //! What a replica notes so that it can be compared with the others: hashes of its answers, and digests of its state.
 
+use std::collections::BTreeMap;
 use std::sync::Mutex;
 
 use super::digests::Digests;
 use crate::error::lock;
+use crate::rules::Rule;
 use crate::wal::record::StateMarks;
 use crate::wire::ids::ReplicaId;
 
@@ -65,6 +67,8 @@ pub(crate) struct Checks {
     marks: Mutex<StateMarks>,
     /// A difference that this member has found, and that the table does not have yet.
     suspicion: Mutex<Option<u64>>,
+    /// The replicas of this shard that differ according to the table, each with the index of its difference.
+    differences: Mutex<BTreeMap<ReplicaId, u64>>,
 }
 
 impl Checks {
@@ -88,7 +92,19 @@ impl Checks {
     /// The write index at or before which this replica is known to differ.
     pub(crate) fn difference(&self) -> Option<u64> {
         let suspicion = *lock(&self.suspicion);
-        self.marks().difference.or(suspicion)
+        self.marks().difference.or(suspicion).or_else(|| self.inherited_difference())
+    }
+
+    /// The difference of the replica from which this one was copied, if the table has one.
+    pub(crate) fn inherited_difference(&self) -> Option<u64> {
+        self.difference_of(ReplicaId(self.marks().source?))
+    }
+
+    pub(crate) fn difference_of(&self, replica: ReplicaId) -> Option<u64> {
+        if !Rule::DoubtTravelsWithState.holds() {
+            return None;
+        }
+        lock(&self.differences).get(&replica).copied()
     }
 
     pub(crate) fn set_suspicion(&self, index: Option<u64>) {
@@ -100,17 +116,49 @@ impl Checks {
         self.change_marks(|marks| marks.difference = index);
     }
 
-    /// Repeats the verdict of the table with this version, unless the marks have a later one.
-    pub(crate) fn follow_table(&self, judged_at: u64, difference: Option<u64>) {
+    /// Repeats the verdict of the table with the version `judged_at`, unless the marks have a later one. `is_upheld` says that this
+    /// verdict has found the replica `own` right.
+    pub(crate) fn follow_table(
+        &self,
+        own: ReplicaId,
+        judged_at: u64,
+        differences: BTreeMap<ReplicaId, u64>,
+        is_upheld: bool,
+    ) {
         self.change_marks(|marks| {
             if judged_at > marks.judged_at {
-                *marks = StateMarks { judged_at, difference, ..*marks };
+                marks.judged_at = judged_at;
+                marks.difference = differences.get(&own).copied();
+                if is_upheld {
+                    marks.source = None;
+                }
             }
+        });
+        if judged_at == self.marks().judged_at {
+            *lock(&self.differences) = differences;
+        }
+    }
+
+    /// The state is about to become a copy of that of `source`. Only the replicas of a shard compare their answers.
+    pub(crate) fn note_copied(&self, source: ReplicaId, is_shard: bool) {
+        self.change_marks(|marks| {
+            marks.source = Some(source.0);
+            marks.is_copy = is_shard;
         });
     }
 
-    pub(crate) fn set_copy(&self, is_copy: bool) {
-        self.change_marks(|marks| marks.is_copy = is_copy);
+    pub(crate) fn note_equal_answers(&self) {
+        self.change_marks(|marks| marks.is_copy = false);
+    }
+
+    /// A check has found the copy of `source` right. That says nothing about a later copy of another replica.
+    pub(crate) fn vouch(&self, source: ReplicaId) {
+        self.change_marks(|marks| {
+            if marks.source == Some(source.0) {
+                marks.source = None;
+                marks.is_copy = false;
+            }
+        });
     }
 
     fn change_marks(&self, change: impl FnOnce(&mut StateMarks)) {

@@ -8,4 +8,5 @@ pub(crate) mod hashing;
 pub(crate) mod kept_answers;
 pub(crate) mod progress;
 pub(crate) mod saving;
+pub(crate) mod tally;
 pub(crate) mod work;

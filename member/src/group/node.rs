@@ -55,6 +55,7 @@ use crate::limits::RECENT_TICKS;
 use crate::rules::Rule;
 use crate::wal::segments::{Done, Job};
 use crate::wire::hello::Identity;
+use crate::wire::ids::ReplicaId;
 use crate::wire::version::check_app_version;
 use crate::{Config, Failure, Refusal, StateMachine};
 
@@ -83,6 +84,8 @@ pub(crate) struct Node<S: StateMachine> {
 
     // The log.
     snapshots: Snapshots,
+    /// The sender of the last snapshot that Raft has accepted.
+    snapshot_sender: ReplicaId,
     saves: Saves,
     fetch_size: catch_up::FetchSize,
     /// The commit index on disk at the start. Membership changes up to this index need no fsync when they are applied again.
@@ -142,6 +145,7 @@ impl<S: StateMachine> Node<S> {
             timeouts: Timeouts::new(config.timeout),
             must_review_waits: false,
             snapshots: Snapshots::new(config.log_bytes, ports.volume_bytes),
+            snapshot_sender: ReplicaId::default(),
             fetch_size: catch_up::FetchSize::default(),
             committed_at_start: hard_state.commit,
             admissions: Admissions::new(config),
@@ -281,6 +285,7 @@ impl<S: StateMachine> Node<S> {
                 self.state.progress.checks.set_difference(index);
                 self.review_marks()?;
                 self.publish();
+                self.state.raft.ping();
                 reply.send(Ok(()));
             }
             Input::AnnounceStop => self.announce_stop(),

@@ -76,6 +76,10 @@ pub(crate) trait Driver<S: StateMachine> {
     fn free_bytes(&self) -> io::Result<u64>;
     /// Returns true if the transport has a connection with this peer.
     fn is_connected(&self, id: u64) -> bool;
+    /// Returns [`Sharded::frees_space`](crate::Sharded::frees_space). Only a shard can be full and still take entries.
+    fn frees_space(&self, _write: &[u8]) -> bool {
+        false
+    }
 
     // Capabilities that only a `Member` has. They bypass the write barrier, so only a driver that blocks may offer them.
 

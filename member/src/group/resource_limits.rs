@@ -35,7 +35,8 @@ pub(crate) struct ResourceLimits {
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum DiskTrouble {
     Slow,
-    /// The remaining space is kept for giving up replicas. A follower accepts entries only while its leader accepts no writes.
+    /// The remaining space is kept for giving up replicas, and for writes that free space. A follower accepts entries only while
+    /// its leader accepts no other writes.
     Full,
     /// The remaining space is needed for the entries that are already accepted.
     Exhausted,

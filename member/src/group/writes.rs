@@ -309,6 +309,17 @@ impl<A> Writes<A> {
         }
     }
 
+    /// Refuses the commands that no leader has, and that `is_admitted` rejects.
+    pub(super) fn refuse_unless(&mut self, is_admitted: impl Fn(&Command) -> bool, refusal: &Refusal) {
+        for waiting in self.waiting.split_off(self.proposed) {
+            if is_admitted(&waiting.command) {
+                self.waiting.push_back(waiting);
+            } else {
+                waiting.caller.fail(refusal.clone().into());
+            }
+        }
+    }
+
     /// Fails the first command: with the refusal if no leader can have the command, and otherwise with an unknown outcome.
     fn fail_first(&mut self, refusal: &Refusal) {
         let error = if self.proposed > 0 { Error::Unknown } else { refusal.clone().into() };

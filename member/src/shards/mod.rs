@@ -7,7 +7,7 @@
 //!   shard-7-2/             replica 2 of shard 7: its own log and its snapshots
 //!   shard-7-2/state/       the files of its state machine
 //!   set-aside-shard-7-1/   a former replica that may have writes which its shard has lost
-//!   replaced-shard-7-1/    a former replica that was rebuilt
+//!   replaced-shard-7-1/    a former replica that was rebuilt, or was there at a verdict or a recovery
 //!   unfiled-shard-7-2      the journal's records for a replica whose own log is damaged
 //!   restored               lists the shards that were restored here, until they run
 //! ```

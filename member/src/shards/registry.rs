@@ -42,7 +42,8 @@ pub(crate) struct ReplicaRegistry {
     /// that time is not known.
     clock_offsets: Vec<AtomicU64>,
     drained_shards: AtomicUsize,
-    set_aside: Mutex<Vec<String>>,
+    /// The name and the bytes of each directory of a former replica.
+    kept: Mutex<Vec<(String, u64)>>,
 }
 
 /// This member's replica of one shard.
@@ -173,7 +174,7 @@ impl ReplicaRegistry {
             journal_hangs: false.into(),
             clock_offsets: (0..config.shards).map(|_| 0.into()).collect(),
             drained_shards: 0.into(),
-            set_aside: Mutex::default(),
+            kept: Mutex::default(),
         }
     }
 
@@ -282,12 +283,12 @@ impl ReplicaRegistry {
     }
 
     /// The directories of the replicas that are set aside, as last listed.
-    pub(super) fn set_aside(&self) -> Vec<String> {
-        lock(&self.set_aside).clone()
+    pub(super) fn kept(&self) -> Vec<(String, u64)> {
+        lock(&self.kept).clone()
     }
 
-    pub(super) fn publish_set_aside(&self, directories: Vec<String>) {
-        *lock(&self.set_aside) = directories;
+    pub(super) fn publish_kept(&self, directories: Vec<(String, u64)>) {
+        *lock(&self.kept) = directories;
     }
 
     /// A worker calls this at each turn while the journal hangs.

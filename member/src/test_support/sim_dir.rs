@@ -155,6 +155,14 @@ impl Dir for SimDir {
         self.child(name).remove_all()
     }
 
+    fn total_bytes(&self) -> u64 {
+        let bytes_of = |name: &String| match self.read(name) {
+            Some(file) => file.len() as u64,
+            None => self.child(name).total_bytes(),
+        };
+        self.names().unwrap_or_default().iter().map(bytes_of).sum()
+    }
+
     fn sync(&self) -> io::Result<()> {
         self.begin_change()?;
         self.disk.sync_directory(&self.prefix);

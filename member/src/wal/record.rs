@@ -44,9 +44,13 @@ pub(crate) struct StateMarks {
     /// With shards, the version of the table whose verdict `difference` repeats.
     #[prost(uint64, tag = "3")]
     pub(crate) judged_at: u64,
-    /// The state of a shard came from another replica, and has not agreed with all the others since.
+    /// The state of a shard came from another replica, and its answers have not agreed with those of all the others since.
     #[prost(bool, tag = "4")]
     pub(crate) is_copy: bool,
+    /// The id of the replica from which the state came, until a [check](crate::apply::tally) or a verdict has vouched for it. Equal
+    /// answers do not, because a difference may show only in the digest. Release 0.6.0 drops this field.
+    #[prost(uint64, optional, tag = "5")]
+    pub(crate) source: Option<u64>,
 }
 
 /// An entry in a form that does not depend on the codec of raft-rs.

@@ -21,6 +21,8 @@ pub(crate) const TAKES_MOVES: u64 = 8;
 pub(crate) const SHARD_IS_FULL: u64 = 16;
 /// All members can apply an `AppHold`.
 pub(crate) const TAKES_HOLDS: u64 = 32;
+/// The leader's state differs from that of other replicas.
+pub(crate) const LEADER_DIFFERS: u64 = 64;
 
 /// The size of the context in a heartbeat that a follower's I/O thread may respond to. That context is the number of a read
 /// round, little-endian. The contexts of raft-rs's ReadIndex requests are longer.

@@ -70,11 +70,16 @@ fn of_two_replicas_that_disagree_none_is_copied_until_one_is_chosen() {
     let [wrong, right] = [0, 1].map(|at| site.url(at));
     assert!(site.expect(3, &format!("rebuild-replica {right} 0 --from {wrong}")).contains("choose-replica"));
 
+    let backup = site.command("backup -").output().expect("it starts");
+    assert_eq!(backup.status.code(), Some(7));
+    assert!(String::from_utf8_lossy(&backup.stderr).contains("keep your last backup"));
+
     until_done(&site, &format!("choose-replica {right} 0"));
     members.extend(start(&site, 2..3, LAYOUTS[0]));
     site.expect(0, "wait --can-lose-voter");
     until_done(&site, &format!("rebuild-replica {wrong} 0"));
     assert_right_state_serves(&site, &members, b"a");
+    wait_for("the old replica is listed", || site.run("status").out.find("rm -r replaced-shard-0-"));
 }
 
 #[test]

@@ -105,6 +105,8 @@ enum CheckStep {
         id: u64,
     },
     Judge(Verdict),
+    /// The local replica stops counting as a copy of this one.
+    Vouch(ReplicaId),
     /// A verdict on the local replica alone. Without an index it is about the present state.
     Mark {
         is_different: bool,
@@ -305,6 +307,7 @@ impl Call {
                 different: ids("different")?.into_iter().map(ReplicaId).collect(),
                 equal: ids("equal")?.into_iter().map(ReplicaId).collect(),
             })),
+            "vouch" => check(CheckStep::Vouch(ReplicaId(order["source"].as_u64()?))),
             "mark-different" => check(CheckStep::Mark { is_different: true, index }),
             "mark-equal" | "mark-trusted" => check(CheckStep::Mark { is_different: false, index }),
             _ => return None,
@@ -421,12 +424,21 @@ impl CheckStep {
                         "replica": replica,
                         "marked": progress.checks.difference().is_some(),
                         "copy": progress.checks.marks().is_copy,
+                        "source": progress.checks.marks().source,
                     }),
                     None => json!({"marked": false}),
                 };
                 Underway::Digest { pending: group.digest(id), replica }
             }
             Self::Judge(verdict) => Underway::Change(group.judge(verdict)),
+            Self::Vouch(source) => {
+                let (reply, pending) = Pending::new(Refusal::NothingToRebuild.into());
+                if let Some((_, progress)) = group.replica() {
+                    progress.checks.vouch(source);
+                    let _ = reply.send(Ok(()));
+                }
+                Underway::Change(pending)
+            }
             Self::Mark { is_different, index } => {
                 let Some((replica, progress)) = group.replica() else {
                     return Underway::Change(refused(Refusal::NothingToRebuild));

@@ -207,6 +207,7 @@ fn describe_shards(health: &ShardHealth) -> Shards {
         disk_full: health.is_disk_full,
         stores_verdicts: true,
         set_aside: if is_spread { Vec::new() } else { health.set_aside.clone() },
+        kept: health.kept.clone(),
         spread: is_spread.then(|| describe_spread(health)),
     }
 }

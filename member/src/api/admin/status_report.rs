@@ -98,6 +98,9 @@ pub struct Shards {
     /// Like [`Spread::set_aside`], with every shard on every member.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub set_aside: Vec<String>,
+    /// The name and the bytes of each directory of a former replica, also of those that are set aside. Release 0.6.0 sends none.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub kept: Vec<(String, u64)>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub spread: Option<Spread>,
 }

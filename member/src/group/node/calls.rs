@@ -11,6 +11,8 @@ use super::Node;
 use crate::apply::work::{Caller, Work};
 use crate::error::lock;
 use crate::group::app_versions::Hold;
+use crate::group::ports::Driver;
+use crate::group::resource_limits::DiskTrouble;
 use crate::group::shared_reads::{Request, SharedReads};
 use crate::group::warnings::Warning;
 use crate::group::window::Respond;
@@ -18,9 +20,15 @@ use crate::group::{conf_change_checks, health};
 use crate::limits::{ELECTION_TICKS, limits};
 use crate::rules::{Rule, mutant};
 use crate::wire::batch::{Batch, unreadable_batch};
-use crate::wire::command::{Command, Kind};
+use crate::wire::command::{Command, Kind, is_check};
 use crate::wire::version::PROTOCOL_OF_PACKS;
 use crate::{Refusal, StateMachine};
+
+fn frees_space<S: StateMachine>(driver: &dyn Driver<S>, command: &Command) -> bool {
+    matches!(command.kind(), Kind::Write | Kind::WriteOnce)
+        && !is_check(command.client, &command.data)
+        && driver.frees_space(&command.data)
+}
 
 impl<S: StateMachine> Node<S> {
     /// The deadline of a call that begins now.
@@ -73,7 +81,12 @@ impl<S: StateMachine> Node<S> {
         if term != self.writes.term() || self.refuses_writes() {
             return;
         }
-        let may_pack = self.state.membership.protocol() >= PROTOCOL_OF_PACKS;
+        if self.only_frees_space() {
+            let refusal = self.state.limits.disk.map_or(Refusal::ShardIsFull, DiskTrouble::refusal);
+            self.writes.refuse_unless(|command| frees_space(&*self.driver, command), &refusal);
+        }
+        // A leader does not look into a pack for writes that free space.
+        let may_pack = self.state.membership.protocol() >= PROTOCOL_OF_PACKS && !self.only_frees_space();
         if self.state.is_leader() {
             self.append_own_writes(may_pack);
         } else if self.shared_reads().reads.is_lagging() {
@@ -86,7 +99,15 @@ impl<S: StateMachine> Node<S> {
     }
 
     fn refuses_writes(&self) -> bool {
-        self.is_behind() || self.full_ticks > 0
+        (self.is_behind() || self.full_ticks > 0) && !self.only_frees_space()
+    }
+
+    /// True if the shard has been full for a while, and this node still has room for the writes that free space.
+    fn only_frees_space(&self) -> bool {
+        self.full_ticks > ELECTION_TICKS
+            && matches!(self.state.limits.disk, None | Some(DiskTrouble::Full))
+            && !self.snapshots.checkpoints().is_state_behind(&self.state)
+            && Rule::FullShardFreesSpace.holds()
     }
 
     fn append_own_writes(&mut self, may_pack: bool) {
@@ -118,7 +139,8 @@ impl<S: StateMachine> Node<S> {
 
     /// Returns the response, which is empty if this leader has the batch in its log, from this request or an earlier one.
     fn accept_batch(&mut self, from: u64, batch: Batch) -> Option<&'static str> {
-        let is_behind = self.refuses_writes();
+        let takes_space = || !batch.commands.iter().all(|command| frees_space(&*self.driver, command));
+        let is_behind = self.refuses_writes() || self.only_frees_space() && takes_space();
         let is_for_this_term =
             batch.id.term == self.state.raft.raft.term || !Rule::BatchBelongsToTerm.holds();
         let is_from_member = self.state.membership.members.contains_key(&from);
@@ -129,7 +151,7 @@ impl<S: StateMachine> Node<S> {
             return Some(response);
         }
         // A batch without commands is a probe, which asks whether the batch has arrived.
-        if batch.commands.is_empty() || !self.append(batch.commands) {
+        if batch.commands.is_empty() || is_behind || !self.append(batch.commands) {
             return None;
         }
         self.state.peers.note_accepted(from, batch.id);
@@ -223,7 +245,7 @@ impl<S: StateMachine> Node<S> {
     /// Refuses the writes that no leader has, and that would only wait for a refusal or end with an unknown outcome.
     fn refuse_early(&mut self, cause: &Refusal) {
         // A burst of writes can make a small disk count as full for a moment.
-        if self.full_ticks > ELECTION_TICKS {
+        if self.full_ticks > ELECTION_TICKS && !self.only_frees_space() {
             self.writes.refuse_unproposed(Duration::MAX, cause);
         } else if self.writes.is_moving() && Rule::LateWriteIsRefused.holds() {
             self.writes.refuse_unproposed(self.timeouts.last_chance(self.state.now.elapsed), cause);

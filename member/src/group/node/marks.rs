@@ -7,6 +7,8 @@ use raftring::raft_rs;
 
 use super::Node;
 use crate::rules::Rule;
+use crate::wire::health::LEADER_DIFFERS;
+use crate::wire::ids::ReplicaId;
 use crate::{Failure, Problem, StateMachine};
 
 impl<S: StateMachine> Node<S> {
@@ -19,6 +21,7 @@ impl<S: StateMachine> Node<S> {
 
     /// Tells the log whether its snapshots may be sent, and persists the marks if they have changed.
     pub(super) fn review_marks(&mut self) -> Result<(), Failure> {
+        self.inherit_leaders_difference();
         let checks = &self.state.progress.checks;
         let log = self.state.raft.mut_store();
         log.set_different(checks.difference().is_some());
@@ -28,11 +31,29 @@ impl<S: StateMachine> Node<S> {
         Ok(())
     }
 
-    /// A received snapshot is about to replace the log, whose new manifest gets the mark.
+    /// Without a table, a copy learns only from the heartbeats of its source that the source differs.
+    fn inherit_leaders_difference(&self) {
+        let checks = &self.state.progress.checks;
+        let has_different_source =
+            checks.marks().source.is_some_and(|source| self.is_known_to_differ(source));
+        if self.identity.shard.is_none() && has_different_source && checks.difference().is_none() {
+            checks.set_difference(Some(self.state.applied.write_index()));
+        }
+    }
+
+    /// A snapshot of such a replica is dropped, even if its transfer began before the verdict.
+    pub(super) fn is_known_to_differ(&self, id: u64) -> bool {
+        let says_so = id == self.state.raft.raft.leader_id && self.state.leader_says(LEADER_DIFFERS);
+        says_so && Rule::DoubtTravelsWithState.holds()
+            || self.state.progress.checks.difference_of(ReplicaId(id)).is_some()
+    }
+
+    /// A received snapshot is about to replace the log, whose new manifest gets the mark. The initial members get their first
+    /// snapshot before any write, so they are no copies.
     pub(super) fn mark_copy(&mut self) {
-        if self.identity.shard.is_some() {
+        if self.state.membership.is_bootstrapped() {
             let checks = &self.state.progress.checks;
-            checks.set_copy(true);
+            checks.note_copied(self.snapshot_sender, self.identity.shard.is_some());
             self.state.raft.mut_store().set_marks(checks.marks());
         }
     }

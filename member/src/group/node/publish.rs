@@ -13,8 +13,8 @@ use crate::group::wish::Cause;
 use crate::group::{app_versions, catch_up, slow_members};
 use crate::rules::{Rule, mutant};
 use crate::wire::health::{
-    CAN_LOSE_VOTER, CHECKS_TRANSFERS, HeartbeatMarks, NAMES_SUCCESSORS, NodeHealth, SHARD_IS_FULL,
-    TAKES_HOLDS, TAKES_MOVES,
+    CAN_LOSE_VOTER, CHECKS_TRANSFERS, HeartbeatMarks, LEADER_DIFFERS, NAMES_SUCCESSORS, NodeHealth,
+    SHARD_IS_FULL, TAKES_HOLDS, TAKES_MOVES,
 };
 use crate::wire::version::PROTOCOL_OF_MOVES;
 use crate::{Problem, StateMachine};
@@ -126,8 +126,8 @@ impl<S: StateMachine> Node<S> {
         self.snapshots.checkpoints().is_behind(&self.state)
     }
 
-    /// True if this follower accepts appends. With a full disk it does so only while the leader accepts no writes. The log then
-    /// grows no further than by the uncommitted entries, and by the membership changes that move the replica away.
+    /// True if this follower accepts appends. With a full disk it does so only while the shard is full. The log then
+    /// grows only by the uncommitted entries, the writes that free space, and the membership changes that move the replica away.
     pub(super) fn takes_entries(&self) -> bool {
         match self.state.limits.disk {
             Some(DiskTrouble::Full) => {
@@ -158,6 +158,9 @@ impl<S: StateMachine> Node<S> {
         }
         if self.full_ticks > 0 {
             flags |= SHARD_IS_FULL;
+        }
+        if self.state.log().is_different() {
+            flags |= LEADER_DIFFERS;
         }
         HeartbeatMarks {
             flags,

@@ -21,6 +21,7 @@ use crate::snapshot::checkpoint::SnapshotMeta;
 use crate::wal::record::StoredEntry;
 use crate::wire::command::{Command, Kind};
 use crate::wire::health::{CAN_LOSE_VOTER, NAMES_SUCCESSORS};
+use crate::wire::ids::ReplicaId;
 use crate::wire::membership::Membership;
 use crate::wire::version::is_later_membership;
 use crate::{Failure, StateMachine};
@@ -197,8 +198,14 @@ impl<S: StateMachine> Node<S> {
             return Err(Failure::Format(format!("snapshot {index}")));
         }
         let is_valid = message.snapshot.as_deref().is_some_and(validate::has_valid_membership);
-        if is_valid && !self.snapshots.is_restoring() && self.has_received_file(index)? {
+        let sender = message.from();
+        let is_wanted = !self.snapshots.is_restoring() && !self.is_known_to_differ(sender);
+        if is_valid && is_wanted && self.has_received_file(index)? {
+            let former = self.accepted_snapshot();
             self.step_raft(message)?;
+            if self.accepted_snapshot() != former {
+                self.snapshot_sender = ReplicaId(sender);
+            }
         }
         // A shard could remove the file only later, and might then hit the same snapshot, received again. So its unused files
         // stay until the next checkpoint or start.
@@ -208,6 +215,11 @@ impl<S: StateMachine> Node<S> {
             disk.remove_snapshot(index)?;
         }
         Ok(())
+    }
+
+    /// The index of the snapshot that Raft has accepted, until it is installed.
+    fn accepted_snapshot(&self) -> Option<u64> {
+        self.state.raft.snap().map(|snapshot| snapshot.get_metadata().index)
     }
 
     /// True if the file that came with a MsgSnap still exists. A shard gets the message only after its file was examined.

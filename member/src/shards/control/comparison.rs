@@ -73,6 +73,14 @@ impl Comparison {
                 self.hashes.push(hash);
                 self.compare(hash, &progress.checks, Sources { shard, row, reports });
             }
+            // The table takes over an inherited difference, because it forgets the source when that is dropped.
+            if let Some(index) = progress.checks.inherited_difference()
+                && !row.differs(own)
+                && row.judged_at == progress.checks.marks().judged_at
+            {
+                let verdict = Verdict { index, different: vec![own], equal: Vec::new() };
+                self.findings.entry(shard).or_insert(Finding { verdict, judged_at: row.judged_at });
+            }
             let found = self.findings.get(&shard).map(|finding| &finding.verdict);
             progress.checks.set_suspicion(found.filter(|it| it.different.contains(&own)).map(|it| it.index));
         }
@@ -130,7 +138,7 @@ impl Comparison {
         let voices = Vec::from_iter(replicas.clone().filter(|it| sources.runs(**it)).map(voice_of));
         if voices.len() == replicas.count() && voices.iter().all(|voice| voice.hash == Some(hash.hash)) {
             if !row.differs(own) {
-                checks.set_copy(false);
+                checks.note_equal_answers();
             }
             return;
         }
@@ -142,7 +150,7 @@ impl Comparison {
         }
         sources.suspect_copies(&mut verdict);
         // Equal answers do not show that the states are equal, so only a check clears a difference.
-        verdict.equal.clear();
+        verdict.equal.retain(|id| !row.differs(*id));
         self.findings.entry(shard).or_insert(Finding { verdict, judged_at: row.judged_at });
     }
 }

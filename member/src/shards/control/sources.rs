@@ -4,6 +4,7 @@
 //! [operator](super::verdicts) change it. A replica that differs
 //!
 //! - sends no snapshot, which its [log](crate::group::log) sees to, and gives up its leadership;
+//! - passes its difference on to its [copies](crate::apply::checks::Checks::inherited_difference), whenever they arrive;
 //! - has no say in a comparison;
 //! - relays the calls of its member.
 //!

@@ -79,7 +79,7 @@ impl Choice {
         let different = Vec::from_iter(others.map(|it| it.id));
         let mut row = sources.row.clone();
         row.different.retain(|it| different.contains(&it.replica));
-        row.judge(&Verdict { different, ..Verdict::default() }, table.version + 1);
+        row.judge(&Verdict { index: 0, different, equal: vec![chosen.id] }, table.version + 1);
         Ok(row)
     }
 }

@@ -19,6 +19,7 @@ use crate::limits::RECENT_TICKS;
 use crate::shards::control::context::Context;
 use crate::shards::control::planner::{self, Plan};
 use crate::shards::registry::ReplicaRegistry;
+use crate::shards::storage::set_aside::is_set_aside;
 use crate::shards::table::{Row, Table};
 use crate::wire::ids::{MemberId, ReplicaId};
 use crate::wire::membership::{Membership, replica_context};
@@ -95,7 +96,13 @@ impl ClusterView {
         let Context { config, table, root, registry, reports, now, .. } = *context;
         let mut health = ShardHealth {
             is_disk_full: registry.disk().is_full(),
-            set_aside: registry.set_aside(),
+            set_aside: registry
+                .kept()
+                .into_iter()
+                .map(|(name, _)| name)
+                .filter(|it| is_set_aside(it))
+                .collect(),
+            kept: registry.kept(),
             ..blank_health(config)
         };
         let mut cluster_view = Self {

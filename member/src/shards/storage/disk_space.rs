@@ -3,7 +3,7 @@
 //! | free space is below | the disk is | then |
 //! |---|---|---|
 //! | the next level, and a margin | filling | a database is asked to free space, and spread replicas move to members with room |
-//! | the next level, the reserve, the largest snapshot and a database's room | full | the replicas accept no writes, but can be moved and backed up |
+//! | the next level, the reserve, the largest snapshot and a database's room | full | the replicas accept only writes that free space, and can be moved and backed up |
 //! | half the reserve, and one growth of the journal | exhausted | the replicas accept no entries |
 //!
 //! Without spread shards no replica can move away, so a full disk keeps no room for the reserve or a snapshot.

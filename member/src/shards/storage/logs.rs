@@ -97,8 +97,8 @@ pub(crate) struct ShardLogs<D: Dir> {
     keys: PublishedKeys,
     /// The directories of deleted replicas that have not been removed or renamed yet.
     stale_directories: Vec<String>,
-    /// True if the registry's list of the replicas that are set aside may be out of date.
-    must_list_set_aside: bool,
+    /// True if the registry's list of the replicas that are kept may be out of date.
+    must_list_kept: bool,
     /// The restored part of a backup, until its replicas have been created.
     part: Option<Part>,
     /// The last commit whose records were added to the backlogs.
@@ -143,7 +143,7 @@ impl<D: Dir> ShardLogs<D> {
             adopted,
             keys: PublishedKeys::default(),
             stale_directories,
-            must_list_set_aside: true,
+            must_list_kept: true,
             part,
             last_commit,
             recycled_index: last_commit.index,
@@ -230,27 +230,31 @@ impl<D: Dir> ShardLogs<D> {
         Ok(created)
     }
 
-    /// Deletes a closed replica. Its directory is kept if it was rebuilt, or if a recovery has gone on without some of its entries.
+    /// Gives up a closed replica. This is the only way to the deletion of its files and rows, so the rule for keeping them is here.
     pub(crate) fn delete(&mut self, shard: u16, table: &Table, notify: Notify<'_>) -> Result<(), Failure> {
         let replica = self.replica_of(shard).expect("only a replica that was created is closed");
-        if let Some(recovery) = table.row(shard).and_then(|row| row.retiring_recovery(replica)) {
-            self.complete_directory(shard)?;
-            // A log that cannot be read may have any entries.
-            let last_entry = self.logs.get(&shard).and_then(OwnLog::read_last_entry);
-            let is_covered = last_entry.is_some_and(|entry| recovery.covers(entry));
-            // A survivor that differs may have the same entries, and still not the right state.
-            let is_in_doubt = table.row(shard).is_some_and(|row| row.differs(recovery.survivor.id));
-            if (!is_covered || is_in_doubt) && Rule::LaterReplicaIsSetAside.holds() {
-                self.mark_set_aside(shard, Some(recovery))?;
-            }
-        } else if table.is_rebuilt(shard, replica)
-            && Rule::RebuiltReplicaIsKept.holds()
-            && self.complete_directory(shard)?
-        {
-            set_aside::mark_replaced(self.dir_of(shard))?;
+        if let Some(row) = table.row(shard).filter(|row| row.must_keep(replica)) {
+            self.keep(shard, row.retiring_recovery(replica))?;
         }
         self.release(&[shard])?;
         notify(shard, LogReport::Deleted);
+        Ok(())
+    }
+
+    /// Marks the directory of a replica, so that it is renamed and not deleted. It is set aside if `recovery` may have lost some of
+    /// its entries, and otherwise counts as replaced.
+    fn keep(&mut self, shard: u16, recovery: Option<&RecoveryRecord>) -> Result<(), Failure> {
+        let has_directory = self.complete_directory(shard)?;
+        // A log that cannot be read may have any entries.
+        let has_lost_entries = |recovery: &RecoveryRecord| {
+            let last_entry = self.logs.get(&shard).and_then(OwnLog::read_last_entry);
+            last_entry.is_none_or(|entry| !recovery.covers(entry))
+        };
+        if recovery.is_some_and(has_lost_entries) && Rule::LaterReplicaIsSetAside.holds() {
+            self.mark_set_aside(shard, recovery)?;
+        } else if has_directory {
+            set_aside::mark_replaced(self.dir_of(shard))?;
+        }
         Ok(())
     }
 
@@ -326,19 +330,18 @@ impl<D: Dir> ShardLogs<D> {
         let Some(kept_name) = set_aside::kept_name(&self.dir.child(name), name)? else {
             return self.dir.remove_child(name);
         };
-        self.must_list_set_aside = true;
+        self.must_list_kept = true;
         self.dir.rename(name, &kept_name)?;
         self.dir.sync()
     }
 
-    /// Publishes the replicas that are set aside. This is repeated while there are any, because an operator may
-    /// delete them at any time.
-    fn list_set_aside(&mut self, registry: &ReplicaRegistry) {
-        if self.must_list_set_aside
-            && let Ok(names) = set_aside::list(&self.dir)
+    /// Publishes the replicas that are kept. This is repeated while there are any, because an operator may delete them at any time.
+    fn list_kept(&mut self, registry: &ReplicaRegistry) {
+        if self.must_list_kept
+            && let Ok(kept) = set_aside::list_kept(&self.dir, &registry.kept())
         {
-            self.must_list_set_aside = !names.is_empty();
-            registry.publish_set_aside(names);
+            self.must_list_kept = !kept.is_empty();
+            registry.publish_kept(kept);
         }
     }
 
@@ -455,7 +458,7 @@ impl<D: Dir> ShardLogs<D> {
     /// Does the periodic work. That includes measuring the disk for the nodes, which must not block on it.
     pub(crate) fn tick(&mut self, registry: &ReplicaRegistry, notify: Notify<'_>) -> Result<(), Failure> {
         self.remove_stale_directories();
-        self.list_set_aside(registry);
+        self.list_kept(registry);
         self.count_reserved_bytes();
         self.publish_free_bytes(registry);
         if registry.disk().is_full() {

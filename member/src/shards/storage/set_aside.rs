@@ -1,9 +1,11 @@
-//! Keeps the directory of a replica that may have the only copy of a write, or that was rebuilt, and reads it for the operator.
+//! Keeps the directory of a former replica that may have the only copy of a write or the only right state, and reads it for the
+//! operator.
 //!
 //! The replica's backlog is flushed first, so that the directory is complete without the journal. Then the directory gets a
 //! marker file, and the journal's manifest lists the replica as deleted. Last the directory is renamed; after a crash the next
 //! start does that. No member touches the directory again.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::ops::ControlFlow;
 
@@ -26,8 +28,8 @@ const SET_ASIDE_MARKER: &str = "set-aside";
 /// The prefix that a replica's directory gets when it is set aside.
 const PREFIX: &str = "set-aside-";
 
-/// The name of the file that marks the directory of a replica that was rebuilt, and the prefix that this directory gets. It has
-/// no write that its shard lacks, so the health does not list it.
+/// The name of the file that marks the directory of any other replica that is kept, and the prefix that this directory gets. It has
+/// no write that its shard lacks, so it makes no member unhealthy.
 const REPLACED_MARKER: &str = "replaced";
 const REPLACED_PREFIX: &str = "replaced-";
 
@@ -51,14 +53,14 @@ pub(super) fn mark(replica: &impl Dir, recovery: Option<&RecoveryRecord>) -> io:
     replica.sync()
 }
 
-/// Marks the directory of a replica that was rebuilt.
+/// Marks the directory of a replica that has no write which its shard lacks.
 pub(super) fn mark_replaced(replica: &impl Dir) -> io::Result<()> {
     replica.create(REPLACED_MARKER)?.sync()?;
     replica.sync()
 }
 
 /// Keeps the directory `name` of a deleted replica if that was set aside while the directory was missing. The name with `PREFIX` is
-/// taken then, so it gets that of a rebuilt replica.
+/// taken then, so it gets that of a replaced replica.
 pub(super) fn mark_if_returned(data: &impl Dir, name: &str) -> io::Result<()> {
     let replica = data.child(name);
     if data.has(&format!("{PREFIX}{name}"))? && !is_kept(&replica)? {
@@ -82,7 +84,7 @@ pub(crate) fn is_kept(replica: &impl Dir) -> io::Result<bool> {
     Ok(kept_name(replica, "")?.is_some())
 }
 
-/// The shard and the id of the replica whose directory has this name, also if it was set aside or rebuilt.
+/// The shard and the id of the replica whose directory has this name, also if it was set aside or replaced.
 pub(crate) fn replica_in(name: &str) -> Option<(u16, ReplicaId)> {
     PREFIXES.iter().find_map(|prefix| name.strip_prefix(prefix).and_then(replica_of))
 }
@@ -97,13 +99,31 @@ pub(super) fn has_directory(data: &impl Dir, shard: u16, replica: ReplicaId) -> 
     Ok(false)
 }
 
+pub(crate) fn is_set_aside(name: &str) -> bool {
+    name.starts_with(PREFIX)
+}
+
+/// The names of the replicas that are kept in a data directory, in the order of their shards.
+fn kept_names(data: &impl Dir) -> io::Result<Vec<String>> {
+    let mut names = data.names()?;
+    names.retain(|name| replica_in(name).is_some() && replica_of(name).is_none());
+    names.sort_by_key(|name| replica_in(name));
+    Ok(names)
+}
+
 /// The names of the replicas that are set aside in a data directory, in the order of their shards.
 pub(crate) fn list(data: &impl Dir) -> io::Result<Vec<String>> {
-    let replica = |name: &String| name.strip_prefix(PREFIX).and_then(replica_of);
-    let mut names = data.names()?;
-    names.retain(|name| replica(name).is_some());
-    names.sort_by_key(replica);
-    Ok(names)
+    Ok(kept_names(data)?.into_iter().filter(|name| is_set_aside(name)).collect())
+}
+
+/// The name and the size of each directory that is kept. Those in `known` do not change, and so are not measured again.
+pub(super) fn list_kept(data: &impl Dir, known: &[(String, u64)]) -> io::Result<Vec<(String, u64)>> {
+    let known = BTreeMap::from_iter(known.iter().map(|(name, bytes)| (name, *bytes)));
+    let with_size = |name: String| {
+        let bytes = known.get(&name).copied().unwrap_or_else(|| data.child(&name).total_bytes());
+        (name, bytes)
+    };
+    Ok(kept_names(data)?.into_iter().map(with_size).collect())
 }
 
 pub(crate) fn not_set_aside() -> Failure {

@@ -22,7 +22,8 @@
 //! 3. **Dropped.** The leader's report shows that a majority has applied the removal. The planner's
 //!    `drop_removed` then takes the replica out of the row.
 //!    - A closes its replica once [`Table::has_dropped`] is true and a leader reports voters without that replica.
-//!    - [`ShardLogs::delete`](crate::shards::storage::logs::ShardLogs::delete) deletes the replica's directory.
+//!    - [`ShardLogs::delete`](crate::shards::storage::logs::ShardLogs::delete) deletes the replica's directory, unless
+//!      [`Row::must_keep`] is true.
 //!
 //! During step 1, `advance_move` cancels the move if B falls silent, has trouble or leaves, or if the move makes no progress: it retires
 //! the new replica instead of the old one, and the rest is the same. Like each step, that needs a report from the shard's leader.
@@ -50,7 +51,7 @@ use crate::wire::version::PROTOCOL_OF_PACKS;
 /// A row remembers this many recoveries. Older ones are merged, so the replicas that they retired may be set aside needlessly.
 const RECOVERIES_MAX: usize = 8;
 
-/// A row remembers this many rebuilt replicas. A member that has been down for more rebuilds deletes its replica.
+/// A row remembers this many rebuilt replicas. Older ones are covered by [`Row::kept_below`].
 const REBUILT_MAX: usize = 8;
 
 /// A write to the root group is also a table: it replaces the table of the previous version, and has an empty
@@ -106,6 +107,12 @@ pub(crate) struct Row {
     pub(crate) different: Vec<Difference>,
     /// The version of the table with the last verdict on the replicas, or 0.
     pub(crate) judged_at: u64,
+    /// The replicas that the last verdict has found right. They do not inherit the difference of a replica from which they were
+    /// copied. A planner of release 0.6.0 drops this field and the next one.
+    pub(crate) upheld: Vec<ReplicaId>,
+    /// The value of `next_id` at the last verdict, choice or recovery. Any of those may have been wrong, so the replicas with lower
+    /// ids are [never deleted](Row::must_keep), whichever side they were on.
+    pub(crate) kept_below: ReplicaId,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -222,7 +229,15 @@ impl Row {
     pub(super) fn begin_rebuild(&mut self, id: ReplicaId) {
         self.retire(|replica| replica.id == id);
         self.rebuilt.push(id);
-        self.rebuilt.drain(..self.rebuilt.len().saturating_sub(REBUILT_MAX));
+        for forgotten in self.rebuilt.drain(..self.rebuilt.len().saturating_sub(REBUILT_MAX)) {
+            self.kept_below = self.kept_below.max(ReplicaId(forgotten.0 + 1));
+        }
+    }
+
+    /// True if only an operator may delete the files and the rows of this replica.
+    pub(crate) fn must_keep(&self, id: ReplicaId) -> bool {
+        id < self.kept_below && Rule::DoubtedReplicaIsKept.holds()
+            || self.rebuilt.contains(&id) && Rule::RebuiltReplicaIsKept.holds()
     }
 
     /// The write index at or before which this replica is known to differ.
@@ -242,7 +257,9 @@ impl Row {
                 self.different.push(Difference { replica, index: verdict.index });
             }
         }
+        self.upheld.clone_from(&verdict.equal);
         self.judged_at = version;
+        self.kept_below = self.next_id;
     }
 
     /// Drops the retired replicas that match.
@@ -259,6 +276,7 @@ impl Row {
         self.retired.retain(|replica| *replica != record.survivor);
         self.replicas.push(record.survivor);
         self.is_recovering = true;
+        self.kept_below = self.next_id;
         self.recoveries.push(record);
         if self.recoveries.len() > RECOVERIES_MAX {
             // The two oldest records are merged. The shorter log, which is that of the oldest, stands for both.
@@ -299,6 +317,8 @@ impl Row {
             |replica: &Placed| replica.id >= former.next_id || former.listed().any(|it| it == replica);
         if self.next_id < former.next_id {
             Some("`next_id` goes back")
+        } else if self.kept_below < former.kept_below {
+            Some("a replica that must be kept could be deleted")
         } else if !self.listed().all(is_new_or_kept) {
             Some("a replica's id is reused")
         } else if self.initial != former.initial {

@@ -52,6 +52,10 @@ pub(crate) struct Row {
     pub(crate) different: Vec<Difference>,
     #[prost(uint64, tag = "10")]
     pub(crate) judged_at: u64,
+    #[prost(uint64, repeated, tag = "11")]
+    pub(crate) upheld: Vec<u64>,
+    #[prost(uint64, tag = "12")]
+    pub(crate) kept_below: u64,
 }
 
 #[derive(Clone, Copy, PartialEq, prost::Message)]
@@ -150,6 +154,9 @@ impl From<super::Table> for Table {
 
 impl From<Row> for super::Row {
     fn from(row: Row) -> Self {
+        // An earlier release has dropped the field, so any replica may have been there at the verdict or the recovery.
+        let lacks_kept_below = row.kept_below == 0 && (row.judged_at > 0 || !row.recoveries.is_empty());
+        let kept_below = if lacks_kept_below { row.next_id } else { row.kept_below };
         Self {
             replicas: convert(row.replicas),
             next_id: ReplicaId(row.next_id),
@@ -161,6 +168,8 @@ impl From<Row> for super::Row {
             rebuilt: row.rebuilt.into_iter().map(ReplicaId).collect(),
             different: convert(row.different),
             judged_at: row.judged_at,
+            upheld: row.upheld.into_iter().map(ReplicaId).collect(),
+            kept_below: ReplicaId(kept_below),
         }
     }
 }
@@ -178,6 +187,8 @@ impl From<super::Row> for Row {
             rebuilt: row.rebuilt.into_iter().map(|id| id.0).collect(),
             different: convert(row.different),
             judged_at: row.judged_at,
+            upheld: row.upheld.into_iter().map(|id| id.0).collect(),
+            kept_below: row.kept_below.0,
         }
     }
 }

@@ -17,6 +17,7 @@ use super::barrier::{LogJob, WriteBarrier};
 use super::context::{ConnectedMembers, WorkerContext};
 use super::traffic::Forward;
 use crate::apply::work::Work;
+use crate::error::catching;
 use crate::group::log::Log;
 use crate::group::ports::{Driver, Input};
 use crate::group::view::View;
@@ -279,6 +280,10 @@ impl<S: Sharded> Driver<S> for ShardDriver<S> {
 
     fn free_bytes(&self) -> io::Result<u64> {
         Ok(self.0.borrow().registry.disk().free_bytes())
+    }
+
+    fn frees_space(&self, write: &[u8]) -> bool {
+        catching(|| Ok(S::frees_space(write))).unwrap_or(false)
     }
 
     fn is_connected(&self, id: u64) -> bool {

@@ -119,7 +119,9 @@ impl<S: Sharded> RunningReplica<S> {
         self.is_retired_by_recovery = table.is_retired_by_recovery(self.shard, self.id);
         let Some((row, target)) = table.row(self.shard).zip(table.target(self.shard)) else { return false };
         if row.listed().any(|replica| replica.id == self.id) {
-            self.progress.checks.follow_table(row.judged_at, row.difference(self.id));
+            let differences = row.different.iter().map(|it| (it.replica, it.index)).collect();
+            let is_upheld = row.upheld.contains(&self.id);
+            self.progress.checks.follow_table(self.id, row.judged_at, differences, is_upheld);
         }
         for replica in &row.replicas {
             self.driver.add_peer(replica.id, replica.home);

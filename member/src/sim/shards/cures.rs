@@ -26,9 +26,10 @@ impl World<'_> {
             machine.crowd(u64::from(u32::MAX), FOR_EVER);
         }
         for _ in 0..ROUNDS_MAX {
+            self.check_if_flaws_are_hidden()?;
             let cures = self.printed_cures();
             if cures.is_empty() && self.is_healthy() && self.stays_healthy()? {
-                return self.check_states_are_right();
+                return if self.cluster.verdicts.has_erred { Ok(()) } else { self.check_states_are_right() };
             }
             self.follow(cures)?;
             let pause = self.random(3 * SECOND);
@@ -37,11 +38,18 @@ impl World<'_> {
         Err(format!("the cures do not help: {:?} {}", self.problems(), self.describe()))
     }
 
+    fn check_if_flaws_are_hidden(&mut self) -> Result<(), Broken> {
+        if self.cluster.verdicts.are_flaws_hidden { self.check_digests() } else { Ok(()) }
+    }
+
     /// A difference is reported within two periods of hashes.
     fn stays_healthy(&mut self) -> Result<bool, Broken> {
         let deadline = self.now + PATIENCE;
         let has_flaw = |world: &mut Self| (0..world.machines.len()).any(|at| world.flaw_at(at) > Some(0));
-        while has_flaw(self) && self.problems().is_empty() && self.now < deadline {
+        let has_right_state =
+            |world: &mut Self| (0..world.machines.len()).any(|at| world.flaw_at(at) == Some(0));
+        while has_flaw(self) && has_right_state(self) && self.problems().is_empty() && self.now < deadline {
+            self.check_if_flaws_are_hidden()?;
             self.run_for(SECOND)?;
         }
         Ok(self.is_healthy() && self.problems().is_empty())
@@ -60,7 +68,7 @@ impl World<'_> {
     }
 
     /// The flaw of the replica of shard 0 at this machine, if that runs and votes.
-    fn flaw_at(&mut self, at: usize) -> Option<u8> {
+    pub(super) fn flaw_at(&mut self, at: usize) -> Option<u8> {
         let votes = self.machines[at].app.member()?.registry.replica(0).votes();
         self.state(at, 0).list().filter(|_| votes).map(|list| list.flaw())
     }
@@ -83,7 +91,7 @@ impl World<'_> {
         cures
     }
 
-    fn stopped_members(&self) -> Vec<usize> {
+    pub(super) fn stopped_members(&self) -> Vec<usize> {
         let is_member = |at: &usize| self.cluster.root.membership().id_at(&self.url(*at)).is_some();
         (0..self.machines.len()).filter(|at| self.machines[*at].is_off && is_member(at)).collect()
     }
@@ -122,8 +130,11 @@ impl World<'_> {
             }
             Cure::DeclareLost { urls } => return self.declare_lost_if_dead(caller, urls),
             Cure::ChooseSource { .. } | Cure::ChooseReplica => {
-                let right =
+                let mut right =
                     Vec::from_iter((0..self.machines.len()).filter(|at| self.flaw_at(*at) == Some(0)));
+                if self.cluster.verdicts.has_erred {
+                    right = self.homes_of(0);
+                }
                 if !right.is_empty() {
                     let chosen = self.draw(&right);
                     let url = self.url(chosen);
@@ -159,7 +170,7 @@ impl World<'_> {
         self.error_of(call)
     }
 
-    fn error_of<T>(&mut self, call: Option<Pending<T>>) -> Result<Option<Error>, Broken> {
+    pub(super) fn error_of<T>(&mut self, call: Option<Pending<T>>) -> Result<Option<Error>, Broken> {
         call.map_or(Ok(None), |call| Ok(self.await_answer(call)?.err()))
     }
 

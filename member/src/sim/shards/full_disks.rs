@@ -4,6 +4,7 @@ use super::World;
 use super::cases::SHARDS;
 use super::moves::assert_needs;
 use super::run::Shape;
+use super::state::FREEING_BYTES;
 use crate::rules::Rule;
 use crate::sim::Broken;
 use crate::sim::history::check;
@@ -101,5 +102,26 @@ fn three_full_members_are_backed_up_and_new_members_relieve_them() {
         world.remove_until_gone(3, 0)?;
         check(world.lives()[1..3] == lives[1..3], || "a full member has stopped".into())?;
         world.repair()
+    });
+}
+
+/// tikv/tikv#10663.
+#[test]
+#[ignore = "long"]
+fn a_full_shard_takes_the_writes_that_free_space_at_each_member() {
+    assert_needs(&[Rule::FullShardFreesSpace], Shape { initial: 3, ..Shape::SPREAD }, |world| {
+        fill_all_disks(world)?;
+        world.pause_clients()?;
+        for at in 0..3 {
+            let writes = world.counts.writes;
+            world.write(at, 0, None);
+            world.write_padded(at, 0, None, FREEING_BYTES - 2 * size_of::<u64>());
+            world.write(at, 0, None);
+            world.run_for(2 * SECOND)?;
+            check(world.counts.writes == writes + 1, || {
+                format!("at {at}: {:?}", world.cluster.failures.last())
+            })?;
+        }
+        Ok(())
     });
 }

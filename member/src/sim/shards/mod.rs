@@ -3,8 +3,8 @@
 //! In half of the seeds every shard is on every one of three or four members. In the others the shards are spread over five to seven.
 //! Each shard has the `History` of a whole cluster. `run` has the course of a random run, which often ends with one of the lasting
 //! `impairments`. `cases`, `moves`, `recoveries`, `gray_failures`, `full_disks`, `overload`, `failed_replicas`, `app_versions`,
-//! `priorities`, `rejoins`, `submits`, `differences`, `clocks` and `stale_reports` have what a seed seldom brings. `repairs` is a
-//! second kind of random run, in which a bad replica meets another fault.
+//! `priorities`, `rejoins`, `submits`, `differences`, `clocks` and `stale_reports` have what a seed seldom brings. `repairs` and
+//! `verdicts` are further kinds of random run, in which a bad replica meets another fault, or an operator.
 //!
 //! The power is cut at any step of a flush, a recycling of the journal, a replay and a restore. With spread shards an
 //! operator asks random members to recover random shards, which must be refused while no majority is lost. Some seeds
@@ -48,6 +48,7 @@ mod state;
 mod submits;
 mod sweeps;
 mod threads;
+mod verdicts;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -67,6 +68,7 @@ use self::root::RootHistory;
 use self::run::Shape;
 pub(crate) use self::state::ShardList;
 use self::threads::Thread;
+use self::verdicts::Verdicts;
 use super::cluster::Cluster;
 use super::faults::{End, Ending, Fault, Strike};
 use super::history::{History, List, Step};
@@ -103,6 +105,7 @@ struct WithShards {
     repeater: Repeater,
     removals: Vec<Removal>,
     losses: Losses,
+    verdicts: Verdicts,
     /// For each machine, how many of its writes have got the answer of a flawed state.
     flawed_answers: BTreeMap<usize, u64>,
     /// The clients also submit writes.

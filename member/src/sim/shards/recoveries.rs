@@ -257,7 +257,7 @@ fn members_that_were_declared_lost_set_their_replicas_aside_and_stop() {
 
 #[test]
 #[ignore = "long"]
-fn replicas_without_later_writes_are_deleted() {
+fn replicas_without_later_writes_are_kept_and_need_no_operator() {
     assert_passes(Shape::SPREAD, |world| {
         let loss = world.lose_majority()?;
         world.cluster.busy_shards = 0;
@@ -265,6 +265,10 @@ fn replicas_without_later_writes_are_deleted() {
             world.recover_until_done(loss.survivor, shard)?;
         }
         world.bring_back(&loss.dead)?;
+        world.run_for(SECOND)?;
+        for &at in &loss.dead {
+            check(!world.member(at).cluster_view.health.kept.is_empty(), || "a replica is deleted".into())?;
+        }
         check(!loss.dead.iter().any(|at| has_set_aside(world, *at)), || "a replica is set aside".into())
     });
 }

@@ -91,6 +91,7 @@ impl<'a> World<'a> {
             repeater: Default::default(),
             removals: Vec::new(),
             losses: Default::default(),
+            verdicts: Default::default(),
             flawed_answers: Default::default(),
             submits: false,
             damaged: Vec::new(),

@@ -1,7 +1,7 @@
 //! The state machine of a simulated shard: a list whose answers are bytes, and whose right state the simulator knows.
 //!
 //! A buggy program leaves a *flaw* in the list, which each later write inherits. So the flaw is in the files and the snapshots of
-//! that replica and of all its copies, and shows in their answers.
+//! that replica and of all its copies, and shows in their answers unless it is the hidden one.
 
 use std::io::{self, BufRead, Write};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -11,6 +11,12 @@ use crate::{Entry, FrozenView, Sharded, StateMachine};
 
 /// The flaw is stored in these highest bits of each write's term.
 const FLAW_SHIFT: u32 = 60;
+
+/// Only a digest shows this flaw.
+pub(super) const HIDDEN_FLAW: u8 = 15;
+
+/// A write of this length counts as one that frees space.
+pub(super) const FREEING_BYTES: usize = 19;
 
 /// The number is the flaw that the program adds to the state, or 0.
 pub(crate) struct ShardList(pub(super) List, pub(super) u8);
@@ -46,7 +52,7 @@ impl StateMachine for ShardList {
     fn apply(&mut self, write: Entry<'_>) -> Vec<u8> {
         let flaw = self.0.flaw().max(self.1);
         let mut answer = self.0.apply_with(write, u64::from(flaw) << FLAW_SHIFT).to_le_bytes().to_vec();
-        answer.extend((flaw > 0).then_some(flaw));
+        answer.extend((1..HIDDEN_FLAW).contains(&flaw).then_some(flaw));
         answer
     }
 
@@ -76,6 +82,10 @@ impl StateMachine for ShardList {
 }
 
 impl Sharded for ShardList {
+    fn frees_space(write: &[u8]) -> bool {
+        write.len() == FREEING_BYTES
+    }
+
     /// The number of writes.
     fn query(&self, _: &[u8]) -> Vec<u8> {
         self.0.writes.len().to_le_bytes().into()

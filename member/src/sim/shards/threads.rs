@@ -9,7 +9,7 @@ use raftring::raft_rs::Member as _;
 
 use super::ports::Ports;
 use super::process::State;
-use super::state::ShardList;
+use super::state::{HIDDEN_FLAW, ShardList};
 use super::{ShardsEvent, World};
 use crate::apply::applier::Outcome;
 use crate::apply::work::Work;
@@ -423,7 +423,8 @@ impl World<'_> {
             machine.app.hangs_until.insert(Thread::State(shard), until);
         }
 
-        applier.state.1 = if self.machines[at].app.differs == Some(shard) { at as u8 + 1 } else { 0 };
+        let flaw = if self.cluster.verdicts.are_flaws_hidden { HIDDEN_FLAW } else { at as u8 + 1 };
+        applier.state.1 = if self.machines[at].app.differs == Some(shard) { flaw } else { 0 };
         let state = self.state(at, shard);
         let mut outcomes = Vec::new();
         applier.state.0.fails = fails;

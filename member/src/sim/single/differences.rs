@@ -66,3 +66,28 @@ fn a_new_leader_that_differs_does_not_take_the_others_for_dead() {
         world.run_until(has_yielded).expect("another member leads");
     });
 }
+
+/// The verdict on the leader arrives just after a new member has got its snapshot, so no check has compared that member.
+fn copy_a_leader_that_differs(seed: u64) -> Result<(), Broken> {
+    let mut counts = Counts::default();
+    let mut world = World::calm(seed, 1 << 20, &mut counts);
+    world.run_until(|world| world.settled_voters() == MACHINES)?;
+    world.run_for(2 * SECOND)?;
+    let leader = world.leader().ok_or("no leader")?;
+    let copy = (leader + 1) % MACHINES;
+    world.end(copy, End::LostDisk);
+    world.run_for(SECOND)?;
+    world.run_until(|world| world.settled_voters() == MACHINES)?;
+    let source = world.leader().ok_or("no leader")?;
+    judge(&mut world, source, Some(1))?;
+    world.run_for(2 * SECOND)?;
+    let mut differs = |at| world.process(at).view().progress.checks.difference().is_some();
+    let different = Vec::from_iter((0..MACHINES).filter(|at| *at != source && differs(*at)));
+    check(different.contains(&copy), || "the copy is trusted".into())?;
+    check(different.len() < MACHINES - 1, || "an initial member counts as a copy".into())
+}
+
+#[test]
+fn a_copy_differs_once_its_source_does_and_an_initial_member_is_no_copy() {
+    assert_needs(Rule::DoubtTravelsWithState, "is trusted", copy_a_leader_that_differs);
+}

@@ -227,8 +227,8 @@ fn the_records_of_a_deleted_replica_never_reach_its_successor() {
 }
 
 #[test]
-fn a_replica_is_set_aside_only_if_the_survivor_of_a_recovery_lacked_one_of_its_entries() {
-    for (survivor_index, is_set_aside) in [(2, true), (3, false)] {
+fn a_recovery_keeps_each_replica_and_sets_it_aside_if_the_survivor_lacked_one_of_its_entries() {
+    for (survivor_index, kept) in [(2, "set-aside-shard-0-1"), (3, "replaced-shard-0-1")] {
         let mut storage = Storage::new(&[0]);
         storage.append(0);
         storage.append(0);
@@ -239,10 +239,9 @@ fn a_replica_is_set_aside_only_if_the_survivor_of_a_recovery_lacked_one_of_its_e
             last_index: survivor_index,
             ..RecoveryRecord::default()
         };
-        let row = Row { recoveries: vec![recovery], ..Row::default() };
+        let row = Row { recoveries: vec![recovery], kept_below: ReplicaId(3), ..Row::default() };
         storage.delete(0, &Table { shards: vec![row], ..Table::default() });
-        let expected = BTreeSet::from_iter(is_set_aside.then(|| "set-aside-shard-0-1".to_owned()));
-        assert_eq!(storage.directories(), expected);
+        assert_eq!(storage.directories(), BTreeSet::from([kept.to_owned()]));
     }
 }
 

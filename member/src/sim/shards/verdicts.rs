@@ -1,0 +1,266 @@
+//! Random runs in which a replica of shard 0 differs, mostly in its digest alone. An operator checks, chooses and rebuilds at any
+//! stage of a transfer, a move or a recovery, and in some seeds does so blindly.
+//!
+//! - Whatever the operator does, a right state that existed at the first of those calls is still on some disk.
+//! - Unless the operator has preferred a wrong state, the right one serves after the [cures](super::cures).
+
+use super::World;
+use super::losses::{Death, Permit};
+use super::run::Shape;
+use super::state::ShardList;
+use crate::apply::checks::Verdict;
+use crate::apply::tally::{Ruling, Witness, tally};
+use crate::disk::Dir as _;
+use crate::limits::Limits;
+use crate::rules::Rule;
+use crate::shards::control::edits::Edit;
+use crate::shards::control::verdicts::Judgment;
+use crate::shards::storage::set_aside::{self, replica_in};
+use crate::sim::Broken;
+use crate::sim::counts::Counts;
+use crate::sim::faults::End;
+use crate::sim::history::check;
+use crate::sim::sweeps::{assert_each_seed_passes, assert_rules_are_noticed, without_panic};
+use crate::sim::world::{MS, SECOND};
+use crate::wire::ids::ReplicaId;
+
+/// The longest wait for the first snapshot of an upheaval. A follower may need none.
+const STAGE_WAIT_MAX: u64 = 10 * SECOND;
+
+/// The time in which a replica that keeps up applies a check.
+const CHECK_TIME: u64 = 200 * MS;
+
+/// What the shard is going through while the operator acts.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Upheaval {
+    /// A follower returns, and needs a snapshot.
+    Transfer,
+    LostDisk,
+    Move,
+    Recovery,
+}
+
+/// What the runs of this file know beyond the others.
+#[derive(Default)]
+pub(super) struct Verdicts {
+    /// Flaws show in no answer, so the operator runs checks.
+    pub(super) are_flaws_hidden: bool,
+    /// The operator has chosen a wrong replica, has rebuilt a right one, or has recovered the shard from a wrong one.
+    pub(super) has_erred: bool,
+}
+
+fn run(seed: u64, counts: &mut Counts) -> Result<(), Broken> {
+    without_panic(|| {
+        Limits::SMALLEST.set();
+        let upheavals = [Upheaval::Transfer, Upheaval::LostDisk, Upheaval::Move, Upheaval::Recovery];
+        let upheaval = upheavals[seed as usize / 2 % upheavals.len()];
+        let is_spread = matches!(upheaval, Upheaval::Move | Upheaval::Recovery) || seed / 8 % 2 == 1;
+        let shape = if is_spread { Shape::SPREAD } else { Shape::EVERYWHERE };
+        let mut world = World::calm(seed, shape, 1, 1_024, counts);
+        world.call_interval = 400 * MS;
+        world.poll_until(World::is_healthy)?;
+        world.plant_flaw()?;
+        world.begin_upheaval(upheaval)?;
+
+        let is_blind = world.random(3) == 0;
+        world.check_digests()?;
+        for _ in 0..world.random(4) {
+            let pause_max = world.draw(&[10 * MS, 300 * MS, 3 * SECOND]);
+            let pause = world.random(pause_max);
+            world.run_for(pause)?;
+            world.intervene(is_blind)?;
+        }
+        world.follow_cures()?;
+        world.move_each_replica()?;
+        check(world.has_right_state_on_disk()?, || format!("no right state is left: {}", world.describe()))
+    })
+}
+
+impl World<'_> {
+    fn plant_flaw(&mut self) -> Result<(), Broken> {
+        self.cluster.verdicts.are_flaws_hidden = self.random(4) > 0;
+        // The first home is the preferred leader, and so the usual source.
+        let rank = self.draw(&[0, 0, 1, 2]);
+        let wrong = self.homes_of(0)[rank];
+        self.print(format_args!("a flaw at {wrong}"));
+        self.machines[wrong].app.differs = Some(0);
+        while self.flaw_at(wrong) == Some(0) {
+            self.run_for(100 * MS)?;
+        }
+        self.machines[wrong].app.differs = None;
+        Ok(())
+    }
+
+    /// Returns at a random stage of the upheaval.
+    fn begin_upheaval(&mut self, upheaval: Upheaval) -> Result<(), Broken> {
+        let homes = self.homes_of(0);
+        let at = self.draw(&homes);
+        self.print(format_args!("{upheaval:?} at {at}"));
+        let transfers = self.counts.shard_transfers;
+        match upheaval {
+            Upheaval::Transfer => {
+                self.hold_moves(at)?;
+                self.switch_off(at);
+                self.run_for(10 * SECOND)?;
+                self.switch_on(at);
+            }
+            Upheaval::LostDisk => self.end(at, End::LostDisk),
+            Upheaval::Move => self.move_to_spare_member(at)?,
+            Upheaval::Recovery => self.begin_recovery_from(at)?,
+        }
+        let deadline = self.now + STAGE_WAIT_MAX;
+        if self.random(4) > 0 {
+            self.run_until(|world| world.counts.shard_transfers > transfers || world.now > deadline)?;
+        }
+        let delay_max = self.draw(&[1, 10 * MS, 300 * MS, 8 * SECOND]);
+        let delay = self.random(delay_max);
+        self.run_for(delay)?;
+        if upheaval == Upheaval::Transfer {
+            self.suspend_moves(homes[usize::from(homes[0] == at)], 0);
+        }
+        Ok(())
+    }
+
+    /// Begins to move the replica at this machine to a member that has none.
+    fn move_to_spare_member(&mut self, at: usize) -> Result<(), Broken> {
+        let homes = self.homes_of(0);
+        let spare = Vec::from_iter(self.members().map(|(at, _)| at).filter(|at| !homes.contains(at)));
+        let to = self.draw(&spare);
+        self.move_replica(0, homes.iter().position(|home| *home == at).ok_or("no replica")?, to)
+    }
+
+    /// The clients pause, so that the survivor has all writes.
+    fn begin_recovery_from(&mut self, survivor: usize) -> Result<(), Broken> {
+        self.pause_clients()?;
+        if self.random(2) == 0 {
+            self.check_digests()?;
+        }
+        let dead = Vec::from_iter(self.homes_of(0).into_iter().filter(|at| *at != survivor));
+        self.cluster.verdicts.has_erred |= self.flaw_at(survivor) != Some(0);
+        self.cluster.losses.permit = Permit::Lossless;
+        self.kill_for_good(&dead, Death::Stopped);
+        self.recover_until_done(survivor, 0)
+    }
+
+    /// Makes one call about shard 0. An operator who is not blind knows which replicas are right.
+    fn intervene(&mut self, is_blind: bool) -> Result<(), Broken> {
+        let homes = self.homes_of(0);
+        let home = self.draw(&homes);
+        let is_right = self.flaw_at(home) == Some(0);
+        let url = self.url(home);
+        let caller = self.random_machine();
+        let call = match self.random(3) {
+            0 if is_right || is_blind => {
+                self.print(format_args!("the operator chooses {home}"));
+                self.cluster.verdicts.has_erred |= !is_right;
+                self.call_at(caller, |calls| calls.choose(0, url))
+            }
+            1 if self.flaw_at(home) > Some(0) || is_blind => {
+                self.print(format_args!("the operator rebuilds {home}"));
+                self.cluster.verdicts.has_erred |= self.flaw_at(home).is_none_or(|flaw| flaw == 0);
+                self.call_at(caller, |calls| calls.rebuild(0, url, None))
+            }
+            _ => return self.check_digests(),
+        };
+        self.error_of(call).map(drop)
+    }
+
+    /// Does what `raftring-ctl check 0` does. The digest of a replica is its flaw.
+    pub(super) fn check_digests(&mut self) -> Result<(), Broken> {
+        let progress_at = |world: &Self, at: usize| {
+            let info = world.machines[at].app.member()?.registry.replica(0);
+            info.running().filter(|_| info.votes()).map(|(id, view)| (id, view.progress.clone()))
+        };
+        let replicas =
+            Vec::from_iter((0..self.machines.len()).filter_map(|at| Some((at, progress_at(self, at)?))));
+        let Some(index) = replicas.iter().map(|(_, (_, progress))| progress.write_index()).max() else {
+            return Ok(());
+        };
+        // A replica that lacks the entries before the check gets a snapshot, and so misses the check.
+        let sources =
+            Vec::from_iter(replicas.iter().map(|(_, (_, progress))| progress.checks.marks().source));
+        self.run_for(CHECK_TIME)?;
+
+        let mut compared = Vec::new();
+        let mut witnesses = Vec::new();
+        for ((at, (id, progress)), source) in replicas.into_iter().zip(sources) {
+            let has_applied = progress.write_index() >= index && progress.checks.marks().source == source;
+            let Some(flaw) = self.flaw_at(at).filter(|_| has_applied) else { continue };
+            let is_marked = progress.checks.difference().is_some();
+            witnesses.push(Witness { id: Some(id.0), digest: flaw.to_string(), is_marked, source });
+            compared.push(progress);
+        }
+        let is_complete = witnesses.len() >= self.homes_of(0).len() && self.stopped_members().is_empty();
+        let rulings = tally(&witnesses, is_complete);
+        self.print(format_args!("a check finds {witnesses:?}: {rulings:?}"));
+        for ((progress, witness), ruling) in compared.iter().zip(&witnesses).zip(&rulings) {
+            if let Some(source) = witness.source.filter(|_| ruling.is_vouched) {
+                progress.checks.vouch(ReplicaId(source));
+            }
+        }
+        self.store_verdict(index, &Vec::from_iter(witnesses.into_iter().zip(rulings)))
+    }
+
+    fn store_verdict(&mut self, index: u64, replicas: &[(Witness, Ruling)]) -> Result<(), Broken> {
+        let changes = |(witness, ruling): &(Witness, Ruling)| {
+            ruling.is_cleared || ruling.is_outvoted && !witness.is_marked
+        };
+        if !replicas.iter().any(changes) {
+            return Ok(());
+        }
+        let mut verdict = Verdict { index, ..Verdict::default() };
+        for (witness, ruling) in replicas.iter().filter(|it| !it.0.is_marked || changes(it)) {
+            let list = if ruling.is_outvoted { &mut verdict.different } else { &mut verdict.equal };
+            list.extend(witness.id.map(ReplicaId));
+        }
+        let caller = self.random_machine();
+        let call = self.edit(caller, move |reply| Edit::Judge(Judgment::new(0, verdict), reply));
+        self.error_of(call).map(drop)
+    }
+
+    /// A later rebalance must delete no right state either.
+    fn move_each_replica(&mut self) -> Result<(), Broken> {
+        if self.cluster.shape.is_spread() && self.cluster.verdicts.has_erred {
+            for at in self.homes_of(0) {
+                if self.homes_of(0).contains(&at) && self.move_to_spare_member(at).is_ok() {
+                    self.run_for(SECOND)?;
+                    self.poll_until(Self::is_healthy)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn has_right_state_on_disk(&mut self) -> Result<bool, Broken> {
+        if (0..self.machines.len()).any(|at| self.flaw_at(at) == Some(0)) {
+            return Ok(true);
+        }
+        for machine in &self.machines {
+            for name in machine.dir.names().map_err(|error| error.to_string())? {
+                let Some((0, id)) = replica_in(&name) else { continue };
+                let files = machine.app.state_files.get(&(0, id.0)).map(|state| state.after_crash());
+                let open = || Ok(ShardList(files.unwrap_or_default(), 0));
+                let state = set_aside::read_state(&machine.dir.child(&name), open);
+                if state.is_ok_and(|ShardList(list, _)| !list.writes.is_empty() && list.flaw() == 0) {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
+    }
+}
+
+#[test]
+fn the_right_state_outlasts_any_verdict_and_choice() {
+    assert_each_seed_passes(run);
+}
+
+/// Each rule with a seed that notices it.
+const RULES: [(Rule, u64); 3] =
+    [(Rule::CopyIsNoWitness, 0), (Rule::DoubtTravelsWithState, 0), (Rule::DoubtedReplicaIsKept, 0)];
+
+#[test]
+#[ignore = "long"]
+fn each_rule_that_is_switched_off_is_noticed() {
+    assert_rules_are_noticed(run, &RULES);
+}
