@@ -1,17 +1,11 @@
 //! The interface for a Raft engine that has its own messages.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
-use smallvec::SmallVec;
 use thiserror::Error;
 
 use crate::id::MemberId;
-use crate::raft::{Origin, Raft, SnapshotStatus, Via};
+use crate::raft::{Origin, Raft, SnapshotStatus};
 use crate::raftpb::{Message, Priority};
-
-/// The most messages in one call of [`Engine::receive`]. Their list is on the stack.
-const BATCH_MESSAGES_MAX: usize = 64;
 
 /// Receives what other members send with [`Transport::send_bytes`](crate::Transport::send_bytes). Any closure with the arguments of
 /// [`Engine::receive`] implements it.
@@ -67,35 +61,16 @@ pub enum SendError {
     TooLarge,
 }
 
-/// Passes the messages that a transport has received on to an engine.
-pub(crate) struct EngineCallbacks<E>(pub(crate) Arc<E>);
+/// Fills the place of Raft in the transport of an engine. It takes nothing, so a posted message gets an error.
+pub(crate) struct NoRaft;
 
-impl<E: Engine> Raft for EngineCallbacks<E> {
-    fn process(&self, origin: Origin, messages: &mut Vec<Message>) {
-        let priority = match origin.via {
-            Via::Msgapp => Priority::Bulk,
-            Via::Message => Priority::Urgent,
-            // The sender gets an error for the message that stays.
-            Via::Pipeline | Via::Snapshot => return,
-        };
-        let mut taken = 0;
-        for part in messages.chunks(BATCH_MESSAGES_MAX) {
-            let batch: SmallVec<[Bytes; BATCH_MESSAGES_MAX]> =
-                part.iter().map(|message| message.context.clone().unwrap_or_default()).collect();
-            let count = self.0.receive(origin.peer, priority, &batch);
-            taken += count.min(part.len());
-            if count < part.len() {
-                break;
-            }
-        }
-        messages.drain(..taken);
-    }
+impl Raft for NoRaft {
+    fn process(&self, _: Origin, _: &mut Vec<Message>) {}
 
     fn is_id_removed(&self, _: MemberId) -> bool {
         false
     }
 
-    /// The transport calls [`Engine::report_loss`] itself, because this call lacks the priority.
     fn report_unreachable(&self, _: MemberId) {}
 
     fn report_snapshot(&self, _: MemberId, _: SnapshotStatus) {}

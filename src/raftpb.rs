@@ -2,13 +2,12 @@
 //! the bytes of every release of etcd can be produced.
 
 mod class;
-mod group;
 mod message;
-mod opaque;
+mod priority;
 mod types;
 
 pub use class::{ClassCounts, MessageClass};
 pub use message::fan_out;
 #[doc(hidden)]
-pub use opaque::Priority;
+pub use priority::Priority;
 pub use types::*;

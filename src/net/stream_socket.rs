@@ -16,16 +16,28 @@ const SLICES_MAX: usize = 64;
 
 const SEND_FLAGS: SendFlags = SendFlags::DONTWAIT.union(SendFlags::NOSIGNAL);
 
+/// A socket, or the simulator's stand-in for one.
+pub(crate) trait SendNow: Send + fmt::Debug {
+    /// Returns how many bytes from the front of `chain` were accepted without blocking.
+    fn send_now(&self, chain: &Chain) -> io::Result<usize>;
+}
+
+impl SendNow for TcpStream {
+    fn send_now(&self, chain: &Chain) -> io::Result<usize> {
+        send_now(self, chain)
+    }
+}
+
 /// Sends without blocking. The connection's core sends any remainder, in order.
 pub(crate) struct StreamSocket {
     /// A duplicate, because the core owns the connection's descriptor.
-    socket: TcpStream,
+    socket: Box<dyn SendNow>,
     sealer: Option<Sealer>,
 }
 
 impl StreamSocket {
-    pub(crate) const fn new(socket: TcpStream, sealer: Option<Sealer>) -> Self {
-        Self { socket, sealer }
+    pub(crate) fn new(socket: impl SendNow + 'static, sealer: Option<Sealer>) -> Self {
+        Self { socket: Box::new(socket), sealer }
     }
 
     /// Returns the encrypted form of a chain, which must then be sent; `None` without TLS.
@@ -37,7 +49,7 @@ impl StreamSocket {
     }
 
     pub(crate) fn send_now(&self, chain: &Chain) -> io::Result<usize> {
-        send_now(&self.socket, chain)
+        self.socket.send_now(chain)
     }
 }
 

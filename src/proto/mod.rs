@@ -12,6 +12,8 @@ pub mod codec;
 pub mod connection;
 #[doc(hidden)]
 pub mod fault;
+#[doc(hidden)]
+pub mod frame;
 pub mod handshake;
 pub mod http;
 #[doc(hidden)]

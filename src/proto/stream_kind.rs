@@ -1,7 +1,9 @@
-//! The two streams between members.
+//! The two streams between members. An engine knows them as [`Priority`], and the origin of a message as [`Via`]. Both are converted
+//! at the public interface.
 
 use std::fmt;
 
+use crate::raft::Via;
 use crate::raftpb::Priority;
 
 /// One of the two streams ("Stream handshake: paths" in `docs/transport/protocol.md`).
@@ -38,6 +40,24 @@ impl From<Priority> for StreamKind {
         match priority {
             Priority::Urgent => Self::Message,
             Priority::Bulk => Self::Msgapp,
+        }
+    }
+}
+
+impl From<StreamKind> for Priority {
+    fn from(kind: StreamKind) -> Self {
+        match kind {
+            StreamKind::Msgapp => Self::Bulk,
+            StreamKind::Message => Self::Urgent,
+        }
+    }
+}
+
+impl From<StreamKind> for Via {
+    fn from(kind: StreamKind) -> Self {
+        match kind {
+            StreamKind::Msgapp => Self::Msgapp,
+            StreamKind::Message => Self::Message,
         }
     }
 }

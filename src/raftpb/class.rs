@@ -2,7 +2,7 @@
 
 use std::ops::AddAssign;
 
-use super::{Message, MessageType, Priority};
+use super::{Message, MessageType};
 
 /// The class of a message; [`MessageClass::of`] lists the types.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
@@ -120,14 +120,18 @@ impl ClassCounts {
 
 impl AddAssign for ClassCounts {
     fn add_assign(&mut self, other: Self) {
-        self.0.iter_mut().zip(other.0).for_each(|(count, more)| *count += more);
+        for (count, more) in self.0.iter_mut().zip(other.0) {
+            *count += more;
+        }
     }
 }
 
 impl<'a> FromIterator<&'a Message> for ClassCounts {
     fn from_iter<I: IntoIterator<Item = &'a Message>>(messages: I) -> Self {
         let mut counts = Self::default();
-        messages.into_iter().for_each(|message| counts.add(message.class(), 1));
+        for message in messages {
+            counts.add(message.class(), 1);
+        }
         counts
     }
 }
@@ -135,10 +139,7 @@ impl<'a> FromIterator<&'a Message> for ClassCounts {
 impl Message {
     /// The class of the message; [`MessageClass::Other`] if its type is unknown.
     pub fn class(&self) -> MessageClass {
-        match self.kind() {
-            Some(kind) => MessageClass::of(kind),
-            None => Priority::of(self).map_or_else(|| self.class_in_group(), MessageClass::from),
-        }
+        self.kind().map_or(MessageClass::Other, MessageClass::of)
     }
 }
 

@@ -1,6 +1,31 @@
-//! Wall-clock time, and the time at which a sender runs.
+//! The clocks, and the time at which a sender runs.
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+#[cfg(feature = "test-support")]
+thread_local! {
+    /// The time and the count of preemptions, while the simulator runs on this thread.
+    pub(crate) static SIMULATED: std::cell::Cell<Option<(Instant, u64)>> = const { std::cell::Cell::new(None) };
+}
+
+/// The clock of all code that the simulator runs.
+#[inline]
+pub(crate) fn now() -> Instant {
+    #[cfg(feature = "test-support")]
+    if let Some((now, _)) = SIMULATED.get() {
+        return now;
+    }
+    Instant::now()
+}
+
+/// How often the kernel has preempted this thread.
+pub(crate) fn preemptions() -> u64 {
+    #[cfg(feature = "test-support")]
+    if let Some((_, count)) = SIMULATED.get() {
+        return count;
+    }
+    super::driver::count_preemptions()
+}
 
 /// The time at which a sender runs, and whether it runs on a core.
 #[derive(Clone, Copy, Debug)]
@@ -12,7 +37,7 @@ pub(crate) struct Moment {
 impl Moment {
     /// The exact time. On a core `now` may be a turn old; an application thread has just read it.
     pub(crate) fn precise(self) -> Instant {
-        if self.is_on_core { Instant::now() } else { self.now }
+        if self.is_on_core { now() } else { self.now }
     }
 }
 

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use super::endpoint::Endpoint;
 use super::serve::{Response, Served, member_of};
 use crate::event::{Event, RejectReason};
-use crate::id::{GroupId, MemberId};
+use crate::id::MemberId;
 use crate::metrics::PeerMetrics;
 use crate::proto::codec::screen;
 use crate::proto::handshake::{Refusal, write_snapshot_offset};
@@ -256,13 +256,13 @@ impl Endpoint {
     /// Finds the recipient, and unwraps the message if it belongs to a group.
     fn recipient(&self, message: &mut Message) -> Result<Recipient, Refusal> {
         let shared = &self.shared;
-        let Some((id, mut of_group)) = message.take_from_group() else {
+        let Some((id, of_replica)) = message.take_from_group() else {
             return Ok(Recipient { raft: Arc::clone(&shared.raft), id: shared.config.id, is_group: false });
         };
-        *message = of_group.remove(0);
-        let Some(group) = shared.groups.get(GroupId(id)) else {
-            shared.raft.unknown_group(GroupId(id), message);
-            return Err(Refusal::SnapshotProcess(format!("group {id} is not open")));
+        *message = of_replica;
+        let Some(group) = shared.groups.get(id) else {
+            shared.raft.unknown_group(id, message);
+            return Err(Refusal::SnapshotProcess(format!("group {} is not open", id.0)));
         };
         Ok(Recipient { raft: Arc::clone(&group.raft), id: group.replica, is_group: true })
     }

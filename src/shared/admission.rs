@@ -4,16 +4,17 @@
 //! can correct that.
 
 use super::peer::{PeerShared, Role};
-use super::requests::HEAD_OVERHEAD_MAX;
+use super::requests::{HEAD_OVERHEAD_MAX, fits};
 use super::stream::Carries;
 use crate::config::Config;
 use crate::event::DropReason;
 use crate::id::MemberId;
 use crate::proto::codec::{FrameLimits, Implausible, StreamKind, fits_decoder, screen};
-use crate::proto::link::Part;
+use crate::proto::frame::{Frame, FrameRef, Rpc};
 use crate::proto::route::{self, Working};
 use crate::raft::Via;
-use crate::raftpb::{Message, MessageType, Priority};
+use crate::raftpb::MessageType;
+use crate::rules::Rule;
 
 /// The most bytes that an entry takes in a frame besides its data: two lengths, a key, three scalars.
 const ENTRY_OVERHEAD_MAX: usize = 64;
@@ -25,14 +26,20 @@ pub(super) enum Queue {
     Pipeline,
 }
 
-/// Applies the receiver's checks to a Raft message that the member or replica `from` sends.
+/// Applies the receiver's checks to a message that the member `local` sends. The other kinds have no form that could be wrong.
 #[inline]
-pub(super) fn check_form(message: &Message, from: MemberId) -> Result<(), DropReason> {
-    if Part::of(message).is_some() || Priority::of(message).is_some() {
+pub(super) fn check_form(frame: FrameRef<'_>, local: MemberId) -> Result<(), DropReason> {
+    let (message, from) = match frame {
+        _ if !Rule::FormIsChecked.holds() => return Ok(()),
+        FrameRef::Raft(message) => (message, local),
+        FrameRef::Group(_, message) => (message, MemberId(message.from())),
+        FrameRef::Bytes(..) | FrameRef::Rpc(_) => return Ok(()),
+    };
+    if Frame::is_wrapped(message) {
         return Err(DropReason::ReservedType);
     }
     screen(message, MemberId(message.to()), from).map_err(|implausible| match implausible {
-        // The receiver is the right one, so the message looks like the wrapper of a group's message.
+        // The receiver is the right one, and a wrapper was refused above.
         Implausible::To => DropReason::ReservedType,
         Implausible::From => DropReason::WrongFrom,
         Implausible::Entries => DropReason::GapInEntries,
@@ -41,34 +48,35 @@ pub(super) fn check_form(message: &Message, from: MemberId) -> Result<(), DropRe
 }
 
 #[inline]
-fn fits_frame(message: &Message, limits: &FrameLimits) -> bool {
-    let message = message.of_group().map_or(message, |(_, message)| message);
-    let bytes = message.payload_bytes() + message.entries.len() * ENTRY_OVERHEAD_MAX + HEAD_OVERHEAD_MAX;
-    bytes <= limits.frame_bytes_max && fits_decoder(message, limits)
+fn fits_frame(frame: FrameRef<'_>, limits: &FrameLimits) -> bool {
+    match frame {
+        FrameRef::Raft(message) | FrameRef::Group(_, message) => {
+            let bytes = message.payload_bytes() + message.entries.len() * ENTRY_OVERHEAD_MAX;
+            bytes + HEAD_OVERHEAD_MAX <= limits.frame_bytes_max && fits_decoder(message, limits)
+        }
+        FrameRef::Bytes(_, body) | FrameRef::Rpc(Rpc { body, .. }) => fits(body, limits),
+    }
 }
 
 /// The queue for a message, or the reason to drop it.
 #[inline]
-pub(super) fn queue(peer: &PeerShared, message: &Message, config: &Config) -> Result<Queue, DropReason> {
-    if !fits_frame(message, &config.frames) {
+pub(super) fn queue(peer: &PeerShared, frame: FrameRef<'_>, config: &Config) -> Result<Queue, DropReason> {
+    if !fits_frame(frame, &config.frames) && Rule::FrameMustFit.holds() {
         return Err(DropReason::TooLarge);
     }
     let link_with = |carries, kind, otherwise| {
         if peer.sender(kind).carries(carries) { Ok(Queue::Stream(kind)) } else { Err(otherwise) }
     };
-    if let Some(priority) = Priority::of(message) {
-        let kind = priority.into();
-        return peer.sender(kind).check_takes_bytes().map(|()| Queue::Stream(kind));
+    match frame {
+        FrameRef::Raft(message) => raft_queue(peer, message.r#type(), config),
+        FrameRef::Group(_, message) => {
+            let is_bulk = matches!(message.r#type(), MessageType::MsgApp | MessageType::MsgAppResp);
+            let kind = if is_bulk { StreamKind::Msgapp } else { StreamKind::Message };
+            link_with(Carries::Groups, kind, DropReason::NoGroups)
+        }
+        FrameRef::Bytes(kind, _) => peer.sender(kind).check_takes_bytes().map(|()| Queue::Stream(kind)),
+        FrameRef::Rpc(rpc) => link_with(Carries::Requests, rpc.kind, DropReason::StreamLost),
     }
-    if let Some((_, kind)) = Part::of(message) {
-        return link_with(Carries::Requests, kind, DropReason::StreamLost);
-    }
-    if let Some((_, message)) = message.of_group() {
-        let is_bulk = matches!(message.r#type(), MessageType::MsgApp | MessageType::MsgAppResp);
-        let kind = if is_bulk { StreamKind::Msgapp } else { StreamKind::Message };
-        return link_with(Carries::Groups, kind, DropReason::NoGroups);
-    }
-    raft_queue(peer, message.r#type(), config)
 }
 
 #[inline]

@@ -10,6 +10,7 @@ use crate::event::Event;
 use crate::metrics::Latency;
 use crate::proto::answers::{AppendTimer, Change, Filter};
 use crate::raftpb::Message;
+use crate::runtime::clock;
 use crate::sync::Mutex;
 
 #[derive(Debug, Default)]
@@ -43,7 +44,7 @@ impl Answers {
     #[inline]
     pub(crate) fn note_sent(&self, message: &Message) {
         if self.filter().passes_sent(message) {
-            self.with_timer(|timer| timer.handle_sent(Instant::now(), message));
+            self.with_timer(|timer| timer.handle_sent(clock::now(), message));
         }
     }
 
@@ -63,7 +64,7 @@ impl TransportShared {
 
     #[inline(never)]
     fn note_answer(&self, peer: &PeerShared, message: &Message) {
-        let now = Instant::now();
+        let now = clock::now();
         let Some(answer) = peer.answers.with_timer(|timer| timer.handle_received(now, message)) else {
             return;
         };

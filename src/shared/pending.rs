@@ -9,6 +9,7 @@ use bytes::Bytes;
 
 use crate::proto::codec::StreamKind;
 use crate::requests::{RequestError, Response, ResponseCompletion};
+use crate::runtime::clock;
 use crate::sync::Mutex;
 
 /// Limit on the pending requests of one kind to one member, and on that member's requests that await our
@@ -50,7 +51,7 @@ impl Pending {
         }
         waiting.next = waiting.next.wrapping_add(1);
         let number = waiting.next;
-        let deadline = Instant::now().checked_add(timeout);
+        let deadline = clock::now().checked_add(timeout);
         waiting.requests.insert(number, Request { kind, deadline, slot: Arc::clone(&slot) });
         Ok((number, Response::new(slot)))
     }

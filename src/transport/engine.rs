@@ -7,12 +7,13 @@ use bytes::Bytes;
 use super::Transport;
 use crate::config::Config;
 use crate::cores::Cores;
-use crate::engine::{Engine, EngineCallbacks, SendError};
+use crate::engine::{Engine, NoRaft, SendError};
 use crate::error::{ConfigError, StartError};
 use crate::event::DropReason;
 use crate::id::MemberId;
+use crate::proto::frame::Frame;
 use crate::raftpb::Priority;
-use crate::shared::send::send_opaque;
+use crate::shared::send::SendCall;
 
 impl Transport {
     /// Like [`Transport::start`], for an engine that has its own messages. It receives what other members send with
@@ -26,8 +27,7 @@ impl Transport {
             let advice = "the messages of an engine travel only on links: leave this on".to_owned();
             return Err(ConfigError { setting: "links", advice }.into());
         }
-        let engine = Arc::new(engine);
-        Self::start_valid(config, cores, Arc::new(EngineCallbacks(Arc::clone(&engine))), Some(engine))
+        Self::start_valid(config, cores, Arc::new(NoRaft), Some(Arc::new(engine)))
     }
 
     /// Sends one message to the [`Engine`] of a peer, from any thread, and never blocks. Messages of one priority to one peer keep
@@ -45,8 +45,7 @@ impl Transport {
         bytes: impl Into<Bytes>,
     ) -> Result<(), SendError> {
         let peer = self.shared.peer(to.into()).ok_or(SendError::UnknownPeer)?;
-        let message = priority.message([self.id().0, peer.id.0], bytes.into());
-        match send_opaque(&self.shared, &peer, message) {
+        match SendCall::new(&self.shared).send_frame(&peer, Frame::Bytes(priority.into(), bytes.into())) {
             // An injected fault is silent, as the network that it stands for.
             Ok(()) | Err(DropReason::Paused | DropReason::Injected) => Ok(()),
             Err(DropReason::LaneFull(_)) => Err(SendError::Full),

@@ -3,6 +3,8 @@
 use std::ops::Deref;
 
 use super::append::AppendHead;
+use crate::id::GroupId;
+use crate::proto::frame::Frame;
 use crate::raftpb::{Entry, Message};
 
 /// Longer lists of entries are not kept, to limit the size of spare messages.
@@ -28,9 +30,48 @@ pub struct Batch {
     is_mixed: bool,
     /// Whether there was a message since the last [`Batch::free_unused`].
     was_used: bool,
+    /// What is not a message of the members' own Raft, after [`Batch::keep_frames_apart`].
+    pub(crate) frames: Vec<Frame>,
+    keeps_frames_apart: bool,
 }
 
 impl Batch {
+    /// Without this call, a link's other kinds of frame arrive wrapped in messages.
+    #[cfg(feature = "io")]
+    pub(crate) const fn keep_frames_apart(&mut self) {
+        self.keeps_frames_apart = true;
+    }
+
+    /// The number of messages and frames.
+    pub(crate) const fn count(&self) -> usize {
+        self.len + self.frames.len()
+    }
+
+    /// `members` are the sender and the receiver.
+    #[inline]
+    pub(super) fn push_frame(&mut self, frame: Frame, members: [u64; 2]) {
+        self.was_used = true;
+        if self.keeps_frames_apart {
+            self.frames.push(frame);
+        } else {
+            *self.push_default() = frame.wrap(members);
+        }
+    }
+
+    /// Turns the message that was just decoded into a frame, if it is of this group or wraps another kind of frame.
+    pub(super) fn classify_last(&mut self, group: GroupId, members: [u64; 2]) {
+        let Some(last) = self.messages[..self.len].last_mut() else { return };
+        let frame = if group != GroupId(0) {
+            Frame::Group(group, std::mem::take(last))
+        } else if self.keeps_frames_apart && Frame::is_wrapped(last) {
+            Frame::unwrap(std::mem::take(last))
+        } else {
+            return;
+        };
+        self.pop();
+        self.push_frame(frame, members);
+    }
+
     /// Appends a message with default values, to be filled in place.
     pub(super) fn push_default(&mut self) -> &mut Message {
         self.is_mixed = true;
@@ -70,12 +111,6 @@ impl Batch {
         }
         self.len += 1;
         &mut self.messages[self.len - 1]
-    }
-
-    pub(super) fn replace_last(&mut self, f: impl FnOnce(Message) -> Message) {
-        if let Some(last) = self.messages[..self.len].last_mut() {
-            *last = f(std::mem::take(last));
-        }
     }
 
     pub(super) fn pop(&mut self) {
@@ -131,7 +166,7 @@ impl Batch {
     /// Frees the memory if the batch is empty and was not used since the last call.
     pub fn free_unused(&mut self) {
         if !std::mem::take(&mut self.was_used) && self.len == 0 {
-            (self.messages, self.lists) = Default::default();
+            *self = Self::default();
         }
     }
 }

@@ -23,6 +23,7 @@ mod sink;
 mod size;
 mod stream;
 mod varint;
+mod wrapped;
 
 pub use super::stream_kind::StreamKind;
 pub use batch::Batch;

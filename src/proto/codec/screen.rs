@@ -29,7 +29,7 @@ pub enum Implausible {
 /// # Errors
 /// The reason for dropping the message.
 pub fn screen(message: &Message, local: MemberId, peer: MemberId) -> Result<(), Implausible> {
-    // On a link, messages of groups are unwrapped before this check.
+    // Only a link or a snapshot may carry the message of a group, and both unwrap it before this check.
     if message.to() != local.0 || message.of_group().is_some() {
         return Err(Implausible::To);
     }

@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use super::injection::{Fault, Injection, InjectionId};
-use crate::proto::link::Part;
-use crate::raftpb::{Message, MessageClass};
+use crate::proto::frame::Frame;
+use crate::raftpb::MessageClass;
 
 pub const RULES_MAX: usize = 64;
 
@@ -36,7 +36,7 @@ pub struct Rule {
 
 #[derive(Clone, Debug)]
 struct Reordered {
-    message: Message,
+    message: Frame,
     delay: Duration,
     /// When the message stops waiting for others.
     flush_at: Instant,
@@ -44,7 +44,7 @@ struct Reordered {
 }
 
 /// Messages by due time, then by sequence number, so that messages of one class keep their order.
-type Scheduled = BTreeMap<(Instant, u64), Message>;
+type Scheduled = BTreeMap<(Instant, u64), Frame>;
 
 #[derive(Debug, Default)]
 pub struct FaultQueue {
@@ -56,7 +56,7 @@ pub struct FaultQueue {
     next_number: u64,
     messages: usize,
     bytes: usize,
-    dropped: Vec<Message>,
+    dropped: Vec<Frame>,
 }
 
 impl Rule {
@@ -94,7 +94,9 @@ impl Rule {
         let any = self.random.below(self.window.len() as u64) as usize;
         let place = if oldest.overtaken_by >= window { 0 } else { any };
         let picked = self.window.remove(place);
-        self.window.iter_mut().take(place).for_each(|reordered| reordered.overtaken_by += 1);
+        for reordered in self.window.iter_mut().take(place) {
+            reordered.overtaken_by += 1;
+        }
         picked
     }
 
@@ -126,9 +128,11 @@ impl FaultQueue {
     }
 
     /// Adds a message. Call [`FaultQueue::poll`] for the messages to release.
-    pub fn push(&mut self, now: Instant, message: Message) {
+    pub fn push(&mut self, now: Instant, message: Frame) {
         let class = message.class();
-        let (mut delay, mut copies, mut window) = (Duration::ZERO, 1, None);
+        let mut delay = Duration::ZERO;
+        let mut copies = 1;
+        let mut window = None;
         for (place, rule) in self.rules.iter_mut().enumerate() {
             if rule.remaining == 0 || !rule.injection.has_class(class) {
                 continue;
@@ -144,7 +148,7 @@ impl FaultQueue {
                     }
                 }
                 Fault::Duplicate { probability } => {
-                    let is_answered = class == MessageClass::Snapshot || Part::of(&message).is_some();
+                    let is_answered = class == MessageClass::Snapshot || matches!(message, Frame::Rpc(_));
                     if !is_answered && rule.draws(probability) {
                         copies += 1;
                     }
@@ -171,8 +175,8 @@ impl FaultQueue {
     }
 
     /// Holds a message, or drops it if the queue is full.
-    fn hold(&mut self, now: Instant, message: Message, delay: Duration, window: Option<(usize, usize)>) {
-        let bytes = message.payload_bytes();
+    fn hold(&mut self, now: Instant, message: Frame, delay: Duration, window: Option<(usize, usize)>) {
+        let bytes = message.view().payload_bytes();
         if self.messages >= HELD_MESSAGES_MAX || self.bytes.saturating_add(bytes) > HELD_BYTES_MAX {
             return self.dropped.push(message);
         }
@@ -189,7 +193,7 @@ impl FaultQueue {
     }
 
     /// Makes a message due after its delay, but not before earlier messages of its class.
-    fn schedule(&mut self, now: Instant, message: Message, delay: Duration) {
+    fn schedule(&mut self, now: Instant, message: Frame, delay: Duration) {
         let last = &mut self.last_due[message.class().index()];
         let due = last.map_or(now + delay, |last| last.max(now + delay));
         *last = Some(due);
@@ -206,7 +210,7 @@ impl FaultQueue {
     }
 
     #[must_use]
-    pub fn poll(&mut self, now: Instant) -> Vec<Message> {
+    pub fn poll(&mut self, now: Instant) -> Vec<Frame> {
         for place in 0..self.rules.len() {
             if self.rules[place].flush_at().is_some_and(|at| at <= now) {
                 self.flush(now, place);
@@ -223,7 +227,7 @@ impl FaultQueue {
                 continue;
             }
             self.messages -= 1;
-            self.bytes -= message.payload_bytes();
+            self.bytes -= message.view().payload_bytes();
             released.push(message);
         }
         released
@@ -239,20 +243,21 @@ impl FaultQueue {
     /// Messages dropped since the last call. They are returned because freeing them may run code of the
     /// application, which must not be called from here.
     #[must_use]
-    pub fn take_dropped(&mut self) -> Vec<Message> {
+    pub fn take_dropped(&mut self) -> Vec<Frame> {
         std::mem::take(&mut self.dropped)
     }
 
     /// Empties the queue when it is no longer polled: returns the held and the dropped messages.
     #[must_use]
-    pub fn drain(&mut self) -> Vec<Message> {
+    pub fn drain(&mut self) -> Vec<Frame> {
         let mut lost = self.take_dropped();
         for rule in &mut self.rules {
             lost.extend(rule.window.drain(..).map(|reordered| reordered.message));
         }
         self.delayed.append(&mut self.paused);
         lost.extend(std::mem::take(&mut self.delayed).into_values());
-        (self.messages, self.bytes) = (0, 0);
+        self.messages = 0;
+        self.bytes = 0;
         lost
     }
 }

@@ -7,10 +7,10 @@
 //! ```
 
 mod fallback;
-mod part;
 
 pub use fallback::{Fallback, NoLinkReason};
-pub use part::Part;
+
+pub use super::frame::Part;
 
 use std::time::Instant;
 

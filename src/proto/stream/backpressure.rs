@@ -33,6 +33,25 @@ pub const OFFER_INTERVAL_MIN: Duration = Duration::from_millis(1);
 /// Each offer that was not accepted at all doubles the interval, up to this: half a tick of a core.
 pub const OFFER_INTERVAL_MAX: Duration = Duration::from_millis(50);
 
+/// When a waiting list is offered again.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Retry {
+    pub(super) at: Instant,
+    interval: Duration,
+}
+
+impl Retry {
+    pub(super) fn first(now: Instant) -> Self {
+        Self { at: now + OFFER_INTERVAL_MIN, interval: OFFER_INTERVAL_MIN }
+    }
+
+    /// The application has taken this many messages of an offer, and has left some.
+    pub(super) fn next(self, now: Instant, taken: usize) -> Self {
+        let interval = if taken > 0 { OFFER_INTERVAL_MIN } else { OFFER_INTERVAL_MAX.min(2 * self.interval) };
+        Self { at: now + interval, interval }
+    }
+}
+
 /// What the reader of a stream does next.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Decision {
@@ -61,7 +80,7 @@ enum State {
     /// No messages are left over.
     Flowing,
     /// Messages are left over, and the stream is not read.
-    Holding { since: Instant, offer_at: Instant, interval: Duration },
+    Holding { since: Instant, retry: Retry },
     /// Messages are left over, and the stream is read anyway. `taking` is true if the application has
     /// accepted some since.
     Flooding { taking: bool },
@@ -98,11 +117,7 @@ impl Backpressure {
             }
             _ if left == 0 => State::Flowing,
             State::Flowing => hold(now),
-            State::Holding { since, interval, .. } => {
-                let longer = (interval * 2).min(OFFER_INTERVAL_MAX);
-                let interval = if taken > 0 { OFFER_INTERVAL_MIN } else { longer };
-                State::Holding { since, offer_at: now + interval, interval }
-            }
+            State::Holding { since, retry } => State::Holding { since, retry: retry.next(now, taken) },
             State::Flooding { taking } => State::Flooding { taking: taking || taken > 0 },
         };
     }
@@ -112,7 +127,8 @@ impl Backpressure {
     pub fn handle_read(&mut self, now: Instant, count: usize, all: bool) {
         self.read_bytes += count;
         if all || self.read_bytes >= CATCH_UP_BYTES {
-            (self.held, self.read_bytes) = (Duration::ZERO, 0);
+            self.held = Duration::ZERO;
+            self.read_bytes = 0;
             if let State::Flooding { taking: true } = self.state {
                 self.state = hold(now);
             }
@@ -123,7 +139,7 @@ impl Backpressure {
     pub fn decide(&mut self, now: Instant) -> Decision {
         match self.state {
             State::Flowing => return Decision::Read,
-            State::Holding { since, offer_at, .. } => {
+            State::Holding { since, retry: Retry { at: offer_at, .. } } => {
                 let Some(hold_max) = self.hold_max else { return Decision::WaitUntil(offer_at) };
                 let until = since + hold_max.saturating_sub(self.held);
                 if now < until {
@@ -139,7 +155,7 @@ impl Backpressure {
 }
 
 fn hold(now: Instant) -> State {
-    State::Holding { since: now, offer_at: now + OFFER_INTERVAL_MIN, interval: OFFER_INTERVAL_MIN }
+    State::Holding { since: now, retry: Retry::first(now) }
 }
 
 #[cfg(test)]

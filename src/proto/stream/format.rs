@@ -8,6 +8,7 @@ use super::outbox::{BodyFraming, Outbox};
 use super::writer::StreamWriterConfig;
 use crate::proto::codec::link::{LinkDecoded, LinkDecoder, LinkEncoder};
 use crate::proto::codec::{Batch, DecodeError, Decoder, EncodedRun, Encoder};
+use crate::proto::frame::FrameRef;
 use crate::raftpb::Message;
 
 /// What a connection carries to its reader.
@@ -38,10 +39,12 @@ impl FrameEncoder {
 
     /// Returns the size that rafthttp's byte metrics count.
     #[inline]
-    pub(super) fn encode(&mut self, message: &Message, outbox: &mut Outbox) -> usize {
-        match self {
-            Self::Etcd(encoder) => encoder.encode(message, outbox),
-            Self::Link(encoder) => encoder.encode(message, outbox),
+    pub(super) fn encode(&mut self, frame: FrameRef<'_>, outbox: &mut Outbox) -> usize {
+        match (self, frame) {
+            (Self::Link(encoder), _) => encoder.encode_frame(frame, outbox),
+            (Self::Etcd(encoder), FrameRef::Raft(message)) => encoder.encode(message, outbox),
+            // The frame was admitted for a link that has just closed. Its loss is reported with that link.
+            (Self::Etcd(_), _) => 0,
         }
     }
 

@@ -10,16 +10,18 @@
 #[doc(hidden)]
 pub mod arrivals;
 mod backpressure;
-pub(crate) mod batcher;
 mod echo;
 mod format;
 mod inbox;
 mod outbox;
+pub(crate) mod policy;
 mod reader;
 mod released;
 #[cfg(feature = "io")]
 pub(crate) mod round_robin;
 pub(crate) mod sharing;
+#[cfg(feature = "io")]
+pub(crate) mod waiting;
 mod writer;
 
 pub use backpressure::{

@@ -7,7 +7,7 @@
 //!
 //! In `perf/run.sh load --followers 63 --rate 3k` on two CPUs, the median quorum latency is 2.9 times as high
 //! without round robin, and 1.8 times as high with slices of a fixed length. The highest sustained rate is the
-//! same without it. Writing the first batch of a turn at once adds 22 % to the rate in `perf/run.sh rtt`.
+//! same without it.
 
 use std::collections::VecDeque;
 use std::mem::replace;
@@ -65,7 +65,8 @@ impl RoundRobin {
         let pause = self.paused_at.take().map_or(Duration::ZERO, |at| now.saturating_duration_since(at));
         let end = *self.slice_end.get_or_insert_with(|| now + SLICE_MIN.max(pause / PAUSE_PER_SLICE));
         let Some(stream) = (now < end).then(|| self.waiting.pop_front()).flatten() else {
-            (self.slice_end, self.paused_at) = (None, (!self.waiting.is_empty()).then_some(now));
+            self.slice_end = None;
+            self.paused_at = (!self.waiting.is_empty()).then_some(now);
             return None;
         };
         self.is_waiting[stream] = false;

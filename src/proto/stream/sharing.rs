@@ -8,6 +8,8 @@
 
 use std::time::Duration;
 
+use crate::rules::Rule;
+
 /// A stream leaves [`TRIAL_WRITES`] writes to the core after its thread has written this many messages itself. So trials delay less
 /// than 1 % of the messages.
 const MESSAGES_BETWEEN_TRIALS: u32 = 256;
@@ -40,7 +42,6 @@ pub(crate) struct Preemptions {
 
 impl Preemptions {
     /// The thread sends a message. `read` returns how often it has been preempted so far.
-    #[cfg_attr(not(feature = "io"), allow(dead_code, reason = "only the transport sends"))]
     pub(crate) fn are_frequent(&mut self, read: impl FnOnce() -> u64) -> bool {
         self.messages += 1;
         if self.messages == MESSAGES_BETWEEN_READINGS {
@@ -78,7 +79,7 @@ impl Sharing {
             }
             return false;
         }
-        pause < LONE_AFTER
+        pause < LONE_AFTER && Rule::SinglesShareWrites.holds()
     }
 }
 

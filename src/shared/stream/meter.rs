@@ -9,6 +9,7 @@ use crate::proto::codec::StreamKind;
 use crate::proto::stats::FollowerStats;
 use crate::proto::stream::Flushed;
 use crate::raftpb::MessageClass;
+use crate::runtime::clock;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Meters {
@@ -42,8 +43,7 @@ struct Sent {
 
 impl Meter {
     pub(super) fn new(meters: Meters, kind: StreamKind) -> Self {
-        let (encoded_at, began, encoded, sent) = Default::default();
-        Self { meters, kind, encoded_at, began, encoded, sent }
+        Self { meters, kind, encoded_at: None, began: None, encoded: Duration::ZERO, sent: Sent::default() }
     }
 
     /// Messages were encoded at `now`, of which the oldest was queued at `since`.
@@ -98,7 +98,7 @@ impl Meter {
         }
         if appends > 0 {
             self.meters.follower.add(&follower);
-            self.meters.transport.server.sent().add_at(Instant::now(), appends, append_bytes);
+            self.meters.transport.server.sent().add_at(clock::now(), appends, append_bytes);
         }
     }
 }

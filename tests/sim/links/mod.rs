@@ -129,7 +129,7 @@ struct Links<'t> {
     tally: &'t mut LinkTally,
 }
 
-/// A message of a raft group, as `src/raftpb/group.rs` wraps it.
+/// A message of a raft group, as `src/proto/codec/wrapped.rs` wraps it.
 fn in_group(message: Message, group: u64) -> Message {
     let (from, to) = (message.from, message.to);
     let inner = Message { from: Some(group ^ 1), to: Some(group ^ 2), ..message };

@@ -6,11 +6,12 @@ use super::{
     APPEND, APPEND_BYTES, ECHO, END, ENTRY_BYTES, GREETING_BYTES_MAX, GROUP_BYTES, HAS_DATA, HEAD_BYTES,
     HEARTBEAT, IS_BULK, MESSAGE, OPAQUE, RUN, RUN_BYTES, RUN_MESSAGE_BYTES, SKIPPED, integers, size_at,
 };
-use crate::id::MemberId;
+use crate::id::{GroupId, MemberId};
 use crate::proto::codec::append::AppendHead;
 use crate::proto::codec::stream::Decoding;
-use crate::proto::codec::{Batch, DecodeError, Decoded, FrameLimits};
-use crate::raftpb::{Entry, Priority};
+use crate::proto::codec::{Batch, DecodeError, Decoded, FrameLimits, StreamKind};
+use crate::proto::frame::Frame;
+use crate::raftpb::Entry;
 
 /// A frame may exceed `FrameLimits::frame_bytes_max` by the framing around its messages.
 const FRAME_OVERHEAD_MAX: usize = 64;
@@ -173,14 +174,12 @@ impl LinkDecoder {
                 step.done.message_bytes += HEAD_BYTES + GROUP_BYTES;
                 step.decode_message(message, &self.limits)?;
                 let [group] = integers(body);
-                if group != 0 {
-                    step.out.replace_last(|message| message.in_group(group, [from.0, to.0]));
-                }
+                step.out.classify_last(GroupId(group), [from.0, to.0]);
             }
             OPAQUE => {
-                let priority = if flags & IS_BULK == 0 { Priority::Urgent } else { Priority::Bulk };
+                let stream = if flags & IS_BULK == 0 { StreamKind::Message } else { StreamKind::Msgapp };
                 let bytes = step.bytes.slice(start + HEAD_BYTES..start + unit);
-                *step.out.push_default() = priority.message([from.0, to.0], bytes);
+                step.out.push_frame(Frame::Bytes(stream, bytes), [from.0, to.0]);
                 step.done.message_bytes += unit;
             }
             HEARTBEAT => step.count_link_heartbeat(unit),

@@ -8,12 +8,14 @@ use super::{
     APPEND, APPEND_BYTES, ECHO, ENTRY_BYTES, GROUP_BYTES, HAS_DATA, HEAD_BYTES, HEARTBEAT, IS_BULK, MESSAGE,
     OPAQUE, RUN, RUN_BYTES, RUN_MESSAGE_BYTES, frame_front, frame_head, write_end,
 };
-use crate::id::MemberId;
+use crate::id::{GroupId, MemberId};
 use crate::proto::codec::append::{AppendHead, is_plain_append};
 use crate::proto::codec::encode::{put_entry_frames, put_message};
 use crate::proto::codec::varint::FieldWriter;
-use crate::proto::codec::{Dialect, SPARE_MAX, Sink};
-use crate::raftpb::{Entry, Message, Priority};
+use crate::proto::codec::wrapped::put_rpc;
+use crate::proto::codec::{Dialect, SPARE_MAX, Sink, StreamKind};
+use crate::proto::frame::{Frame, FrameRef};
+use crate::raftpb::{Entry, Message};
 
 /// Maximum size of data in a run of appends: with its framing, it fits the minimum space of a sink.
 const DATA_MAX: usize = SPARE_MAX - 128;
@@ -23,6 +25,8 @@ const MESSAGE_MAX: usize = RUN_MESSAGE_BYTES + DATA_MAX;
 
 /// The longest run: a decoder's step, so that its messages are still in the L1 cache when they are delivered.
 const RUN_FRAME_MAX: usize = 16 << 10;
+
+const MESSAGE_FRONT_BYTES: usize = HEAD_BYTES + GROUP_BYTES;
 
 const _: () = assert!(HEAD_BYTES + RUN_BYTES + MESSAGE_MAX <= SPARE_MAX);
 
@@ -48,19 +52,32 @@ impl LinkEncoder {
         Self { local, remote }
     }
 
-    /// Writes one message.
+    /// Writes one message, or the frame that it wraps.
     pub fn encode(&self, message: &Message, sink: &mut impl Sink) -> usize {
+        if Frame::is_wrapped(message) {
+            self.encode_frame(Frame::unwrap(message.clone()).view(), sink)
+        } else {
+            self.encode_frame(FrameRef::Raft(message), sink)
+        }
+    }
+
+    #[inline]
+    pub(crate) fn encode_frame(&self, frame: FrameRef<'_>, sink: &mut impl Sink) -> usize {
+        match frame {
+            FrameRef::Raft(message) if self.fits_append_frame(message) => put_append(message, sink),
+            FrameRef::Raft(message) => put_message_frame(GroupId(0), message, sink),
+            FrameRef::Group(group, message) => put_message_frame(group, message, sink),
+            FrameRef::Bytes(kind, bytes) => put_opaque(kind, bytes, sink),
+            FrameRef::Rpc(rpc) => {
+                let members = [self.local.0, self.remote.0];
+                MESSAGE_FRONT_BYTES + put_rpc(message_front(GroupId(0)), rpc, members, sink)
+            }
+        }
+    }
+
+    fn fits_append_frame(&self, message: &Message) -> bool {
         let has_type_byte = |entry: &Entry| u8::try_from(entry.r#type.unwrap_or(0)).is_ok();
-        if is_plain_append(message, self.local, self.remote) && message.entries.iter().all(has_type_byte) {
-            return put_append(message, sink);
-        }
-        if let Some(priority) = Priority::of(message) {
-            return put_opaque(priority, message, sink);
-        }
-        let (group, message) = message.of_group().unwrap_or((0, message));
-        // Exactly the fields that are set.
-        let front = |size| frame_front::<{ HEAD_BYTES + GROUP_BYTES }>(MESSAGE, GROUP_BYTES + size, &[group]);
-        HEAD_BYTES + GROUP_BYTES + put_message(front, message, Dialect::V3_7, sink)
+        is_plain_append(message, self.local, self.remote) && message.entries.iter().all(has_type_byte)
     }
 
     /// Writes a heartbeat, which the receiver echoes.
@@ -162,14 +179,21 @@ fn put_append(message: &Message, sink: &mut impl Sink) -> usize {
     HEAD_BYTES + size
 }
 
-fn put_opaque(priority: Priority, message: &Message, sink: &mut impl Sink) -> usize {
-    let size = message.context().len();
-    let flags = if priority == Priority::Bulk { IS_BULK } else { 0 };
-    sink.put_slice(&frame_head(OPAQUE, flags, size));
-    if let Some(bytes) = &message.context {
-        sink.put_bytes(bytes);
-    }
-    HEAD_BYTES + size
+/// Writes exactly the fields that are set.
+fn put_message_frame(group: GroupId, message: &Message, sink: &mut impl Sink) -> usize {
+    MESSAGE_FRONT_BYTES + put_message(message_front(group), message, Dialect::V3_7, sink)
+}
+
+/// What precedes a message of this group, for the size of the message.
+fn message_front(group: GroupId) -> impl Fn(usize) -> [u8; MESSAGE_FRONT_BYTES] {
+    move |size| frame_front(MESSAGE, GROUP_BYTES + size, &[group.0])
+}
+
+fn put_opaque(kind: StreamKind, bytes: &Bytes, sink: &mut impl Sink) -> usize {
+    let flags = if kind == StreamKind::Msgapp { IS_BULK } else { 0 };
+    sink.put_slice(&frame_head(OPAQUE, flags, bytes.len()));
+    sink.put_bytes(bytes);
+    HEAD_BYTES + bytes.len()
 }
 
 /// Whether the data of `entry` is copied, in a run of appends.

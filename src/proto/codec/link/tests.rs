@@ -4,8 +4,10 @@ use bytes::Bytes;
 
 use super::decoder::Inside;
 use super::*;
-use crate::id::MemberId;
+use crate::id::{GroupId, MemberId};
+use crate::proto::codec::StreamKind;
 use crate::proto::codec::{Batch, DecodeError, Decoded, FrameLimits, VecSink};
+use crate::proto::frame::{Frame, FrameRef, Part, Rpc};
 use crate::raftpb::{Entry, Message, MessageType, Priority};
 
 const LOCAL: MemberId = MemberId(1);
@@ -162,11 +164,25 @@ fn decode_first(frame: &[u8]) -> Result<Vec<Message>, DecodeError> {
 fn a_message_of_a_group_has_its_number() {
     let mut frame = MESSAGE_FRAME.to_vec();
     frame[HEAD_BYTES..HEAD_BYTES + 2].copy_from_slice(&[1, 2]);
-    let in_group = other_message().in_group(0x0201, [REMOTE.0, LOCAL.0]);
+    let in_group = Frame::Group(GroupId(0x0201), other_message()).wrap([REMOTE.0, LOCAL.0]);
     assert_eq!(decode_first(&frame), Ok(vec![in_group.clone()]));
     let mut sink = VecSink::default();
     assert_eq!(LinkEncoder::new(REMOTE, LOCAL).encode(&in_group, &mut sink), frame.len());
     assert_eq!(sink.bytes, frame);
+}
+
+#[test]
+fn a_request_has_the_bytes_of_the_message_that_wraps_it() {
+    let encoder = LinkEncoder::new(REMOTE, LOCAL);
+    for (number, size) in [(0, 0), (7, 1), (u64::MAX, 70_000)] {
+        let rpc = Rpc { part: Part::Response, kind: StreamKind::Message, number, body: vec![1; size].into() };
+        let message = Frame::Rpc(rpc.clone()).wrap([REMOTE.0, LOCAL.0]);
+        let mut direct = VecSink::default();
+        let mut wrapped = VecSink::default();
+        let bytes = encoder.encode_frame(FrameRef::Rpc(&rpc), &mut direct);
+        assert_eq!(bytes, encoder.encode_frame(FrameRef::Raft(&message), &mut wrapped));
+        assert_eq!(direct.bytes, wrapped.bytes);
+    }
 }
 
 #[test]

@@ -1,7 +1,7 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::raftpb::{ClassCounts, Entry, MessageType};
+use crate::raftpb::{ClassCounts, Entry, Message, MessageType};
 
 const MS: Duration = Duration::from_millis(1);
 
@@ -9,11 +9,15 @@ const KINDS: [MessageType; 4] =
     [MessageType::MsgApp, MessageType::MsgProp, MessageType::MsgAppResp, MessageType::MsgVote];
 
 /// A message of type `KINDS[kind]`, identified by `number`.
-fn message(kind: usize, number: usize) -> Message {
-    Message { r#type: Some(KINDS[kind] as i32), index: Some(number as u64), ..Message::default() }
+fn message(kind: usize, number: usize) -> Frame {
+    Message { r#type: Some(KINDS[kind] as i32), index: Some(number as u64), ..Message::default() }.into()
 }
 
-fn append(number: usize) -> Message {
+fn number_of(frame: &Frame) -> u64 {
+    frame.clone().into_raft().expect("these tests have no other kind").index()
+}
+
+fn append(number: usize) -> Frame {
     message(0, number)
 }
 
@@ -28,16 +32,16 @@ fn queue(injections: impl IntoIterator<Item = Injection>) -> (FaultQueue, Vec<Ar
     (queue, counts)
 }
 
-fn classes(messages: &[Message]) -> ClassCounts {
+fn classes(messages: &[Frame]) -> ClassCounts {
     messages.iter().collect()
 }
 
-fn numbers(messages: &[Message]) -> Vec<u64> {
-    messages.iter().map(Message::index).collect()
+fn numbers(messages: &[Frame]) -> Vec<u64> {
+    messages.iter().map(number_of).collect()
 }
 
 /// Everything released from `now` on, with the time.
-fn run_out(queue: &mut FaultQueue, mut now: Instant) -> Vec<(Instant, Message)> {
+fn run_out(queue: &mut FaultQueue, mut now: Instant) -> Vec<(Instant, Frame)> {
     let mut all = Vec::new();
     loop {
         all.extend(queue.poll(now).into_iter().map(|message| (now, message)));
@@ -82,13 +86,13 @@ fn delayed_messages_keep_their_order_and_do_not_delay_other_classes() {
     assert!(queue.poll(now + 4 * MS).is_empty());
     let all = run_out(&mut queue, now);
     assert!(all.iter().all(|(at, _)| *at >= now + 5 * MS && *at <= now + 50 * MS));
-    assert!(all.iter().map(|(_, message)| message.index()).eq(0..100));
+    assert!(all.iter().map(|(_, message)| number_of(message)).eq(0..100));
     // Messages pushed after the delay is removed do not overtake those still delayed.
     queue.push(now, append(100));
     queue.remove(now, InjectionId(0));
     queue.push(now, append(101));
     assert!(queue.poll(now).is_empty());
-    assert!(run_out(&mut queue, now).iter().map(|(_, message)| message.index()).eq([100, 101]));
+    assert!(run_out(&mut queue, now).iter().map(|(_, message)| number_of(message)).eq([100, 101]));
     assert!(queue.is_idle());
 }
 
@@ -130,7 +134,7 @@ fn messages_wait_a_limited_time_to_be_reordered() {
 fn a_snapshot_is_never_duplicated() {
     let now = Instant::now();
     let (mut queue, _) = queue([Injection::new(Fault::Duplicate { probability: 1.0 })]);
-    queue.push(now, Message { r#type: Some(MessageType::MsgSnap as i32), ..append(0) });
+    queue.push(now, Message { r#type: Some(MessageType::MsgSnap as i32), ..Message::default() }.into());
     queue.push(now, append(1));
     assert_eq!(numbers(&queue.poll(now)), [0, 1, 1]);
 }
@@ -147,8 +151,9 @@ fn held_messages_are_limited_by_number_and_bytes() {
     assert_eq!(queue.drain().len(), HELD_MESSAGES_MAX, "everything held is returned");
     assert_eq!((queue.messages, queue.bytes), (0, 0));
     let data: bytes::Bytes = vec![0; HELD_BYTES_MAX / 2].into();
-    let large = Message { entries: vec![Entry { data: Some(data), ..Entry::default() }], ..append(0) };
-    (0..3).for_each(|_| queue.push(now, large.clone()));
+    let large =
+        Message { entries: vec![Entry { data: Some(data), ..Entry::default() }], ..Message::default() };
+    (0..3).for_each(|_| queue.push(now, large.clone().into()));
     assert_eq!((queue.messages, queue.bytes, queue.take_dropped().len()), (2, HELD_BYTES_MAX, 1));
 }
 
@@ -180,7 +185,7 @@ fn arrivals() -> impl Strategy<Value = Vec<(usize, u64)>> {
 }
 
 /// What was released, in order, and what was dropped.
-type Outcome = (Vec<Message>, ClassCounts);
+type Outcome = (Vec<Frame>, ClassCounts);
 
 /// Pushes everything, polls after each push, and removes all faults at the end.
 fn run(injections: &[Injection], arrivals: &[(usize, u64)]) -> (Outcome, Vec<u64>) {
@@ -255,7 +260,7 @@ proptest! {
         let ((out, _), _) = run(&injections, &arrivals);
         for class in MessageClass::ALL {
             let of_class = out.iter().filter(|message| message.class() == class);
-            prop_assert!(of_class.map(Message::index).is_sorted());
+            prop_assert!(of_class.map(number_of).is_sorted());
         }
     }
 
@@ -268,8 +273,8 @@ proptest! {
         let reorder = Injection::new(Fault::Reorder { window }).seed(seed);
         let ((out, _), _) = run(&[reorder], &vec![(0, 0); count]);
         for (place, message) in out.iter().enumerate() {
-            let overtaken = out[..place].iter().filter(|other| other.index() > message.index()).count();
-            prop_assert!(overtaken <= window, "{} by {overtaken}", message.index());
+            let overtaken = out[..place].iter().filter(|other| number_of(other) > number_of(message)).count();
+            prop_assert!(overtaken <= window, "{} by {overtaken}", number_of(message));
         }
         prop_assert_eq!(out.len(), count);
     }
@@ -292,7 +297,7 @@ proptest! {
         let out = run_out(&mut queue, first);
         prop_assert_eq!(out.len(), arrivals.len());
         for (at, message) in out {
-            let late = at - received[message.index() as usize];
+            let late = at - received[number_of(&message) as usize];
             // A message may also wait for an earlier one of its class with a longer delay.
             prop_assert!(late >= min && late <= max, "{late:?}");
         }

@@ -1,3 +1,5 @@
+use std::time::Duration;
+
 use super::*;
 use crate::raftpb::{Entry, MessageType};
 
@@ -32,7 +34,7 @@ fn offer(arrivals: &mut Arrivals, mut batch: Vec<Message>, count: usize) -> Vec<
 
 fn limited(messages: Vec<Message>) -> (Vec<Message>, ClassCounts) {
     let mut arrivals = Arrivals::default();
-    arrivals.push(Instant::now(), messages);
+    offer(&mut arrivals, messages, 0);
     let dropped = arrivals.limit(Backlog::MAX);
     assert_eq!(arrivals.size, Backlog::of(&arrivals.waiting));
     (arrivals.drain(), dropped)
@@ -104,57 +106,4 @@ fn a_message_of_any_size_is_dropped_for_more_important_ones() {
         limited(vec![giant.clone(), of_type(MsgVote, 1, 0), of_type(MsgHeartbeat, 2, 8)]);
     assert_eq!((messages.len(), dropped), (2, ClassCounts::of(MessageClass::Append, 1)));
     assert_eq!(limited(vec![giant]).0.len(), 1, "a single message is kept");
-}
-
-fn replica(group: u64) -> ReplicaStream {
-    ReplicaStream { group: GroupId(group), replica: MemberId(group), kind: StreamKind::Msgapp }
-}
-
-/// Offers what is due at `now` to replicas that take `count` messages each.
-fn offer_due(groups: &mut GroupArrivals, now: Instant, count: usize) -> Vec<(u64, Vec<usize>)> {
-    let due = groups.due(now);
-    let offer = |to| {
-        let mut offer = groups.begin_offer(now, to).expect("it is due");
-        let count = count.min(offer.messages.len());
-        let taken: Vec<_> = offer.messages.drain(..count).collect();
-        assert_eq!(groups.end_offer(now, to, offer).total(), 0);
-        (to.group.0, numbers(&taken))
-    };
-    due.into_iter().map(offer).collect()
-}
-
-#[test]
-fn a_group_that_takes_nothing_is_offered_its_messages_less_and_less_often() {
-    let (mut groups, mut now) = (GroupArrivals::default(), Instant::now());
-    assert_eq!(groups.push(now, replica(1), appends(0..5)).total(), 0);
-    for interval in [1, 2, 4, 8, 16, 32, 50, 50] {
-        assert_eq!(groups.next_offer(), Some(now + interval * MS));
-        assert_eq!(offer_due(&mut groups, now, 0), []);
-        now += interval * MS;
-        // What arrives meanwhile changes nothing.
-        assert_eq!(groups.push(now, replica(1), appends(5..5)).total(), 0);
-        assert_eq!(offer_due(&mut groups, now, 0), [(1, vec![])]);
-    }
-    now += OFFER_INTERVAL_MAX;
-    groups.push(now, replica(2), appends(7..8));
-    assert_eq!(offer_due(&mut groups, now, 4), [(1, vec![0, 1, 2, 3])]);
-    now += MS;
-    assert_eq!(offer_due(&mut groups, now, 4), [(1, vec![4]), (2, vec![7])]);
-    assert_eq!((groups.next_offer(), groups.total), (None, Backlog::default()));
-}
-
-#[test]
-fn groups_share_the_room_of_one_stream_and_each_leaves_half_of_it_to_others() {
-    let (mut groups, now) = (GroupArrivals::default(), Instant::now());
-    let mut kept = Vec::new();
-    for group in 1..=20 {
-        let dropped = groups.push(now, replica(group), appends(0..WAITING_MESSAGES_MAX)).total();
-        kept.push(WAITING_MESSAGES_MAX - dropped);
-    }
-    assert_eq!(kept[..4], [2_048, 1_024, 512, 256]);
-    assert_eq!(kept.iter().sum::<usize>(), groups.total.messages);
-    assert!(groups.total.messages <= WAITING_MESSAGES_MAX);
-    assert_eq!(groups.push(now, replica(1), appends(0..10)).total(), 10, "it has its half");
-    assert_eq!(groups.drain().total(), kept.iter().sum::<usize>());
-    assert_eq!(groups.next_offer(), None);
 }

@@ -1,0 +1,96 @@
+//! Runs the [`Delivery`] of a peer on its core: one task offers the waiting messages again, whenever that is due.
+
+use std::cell::{Cell, RefCell};
+use std::future::pending;
+use std::rc::Rc;
+use std::time::Instant;
+
+use super::context::PeerContext;
+use crate::proto::codec::StreamKind;
+use crate::shared::receive::Delivery;
+
+pub(super) struct Offers {
+    peer: Rc<PeerContext>,
+    delivery: RefCell<Delivery>,
+    is_running: Cell<bool>,
+    /// For each stream, true if the application has panicked while its reader waited.
+    has_panicked: [Cell<bool>; 2],
+}
+
+impl Offers {
+    pub(super) fn new(peer: &Rc<PeerContext>) -> Rc<Self> {
+        Rc::new(Self {
+            peer: Rc::clone(peer),
+            delivery: RefCell::new(Delivery::new(&peer.transport.shared, &peer.shared)),
+            is_running: Cell::new(false),
+            has_panicked: Default::default(),
+        })
+    }
+
+    /// Calls `work`, and schedules the offers that it has made necessary.
+    #[inline]
+    pub(super) fn with_delivery<T>(self: &Rc<Self>, work: impl FnOnce(&mut Delivery) -> T) -> T {
+        let mut delivery = self.delivery.borrow_mut();
+        let result = work(&mut delivery);
+        if delivery.take_needs_offer() {
+            drop(delivery);
+            if self.is_running.replace(true) {
+                self.peer.waits.recheck();
+            } else {
+                self.peer.spawn("offers", Rc::clone(self).run());
+            }
+        }
+        result
+    }
+
+    async fn run(self: Rc<Self>) {
+        let peer = &self.peer;
+        let core = &peer.transport.core;
+        // The core's clock advances only between its turns, and a wait for a time that has passed does not yield.
+        let next =
+            || self.delivery.borrow_mut().lists.next_offer(Instant::now()).filter(|_| !peer.is_stopping());
+        while let Some(at) = next() {
+            peer.waits.unless(|| next() != Some(at), core.sleep_until(at)).await;
+            for kind in StreamKind::ALL {
+                let is_due = self.held_until(kind).is_some_and(|at| at <= Instant::now());
+                if is_due && core.guard(|| self.delivery.borrow_mut().offer_again(kind)).is_none() {
+                    self.has_panicked[kind as usize].set(true);
+                }
+            }
+            self.delivery.borrow_mut().offer_to_due_groups();
+            peer.waits.recheck();
+        }
+        self.is_running.set(false);
+        peer.waits.recheck();
+    }
+
+    fn held_until(&self, kind: StreamKind) -> Option<Instant> {
+        let lists = &mut self.delivery.borrow_mut().lists;
+        if lists.is_flowing(kind) { None } else { lists.held_until(kind, Instant::now()) }
+    }
+
+    /// True while this stream must not be read. A paused peer's messages are read, to be rejected.
+    pub(super) fn holds(&self, kind: StreamKind) -> bool {
+        self.held_until(kind).is_some() && !self.peer.is_stopping() && !self.peer.shared.faults.is_paused()
+    }
+
+    /// Waits until the stream may be read. Returns false if the application has panicked meanwhile.
+    pub(super) async fn wait_for_application(self: &Rc<Self>, kind: StreamKind) -> bool {
+        self.has_panicked[kind as usize].set(false);
+        // A read can make a stream held again, without any offer.
+        if !self.is_running.replace(true) {
+            self.peer.spawn("offers", Rc::clone(self).run());
+        }
+        self.peer.waits.unless(|| !self.holds(kind), pending::<()>()).await;
+        !self.has_panicked[kind as usize].take()
+    }
+
+    /// Every 100 ms: offers the messages of a stream that is read although they wait.
+    pub(super) fn tick(self: &Rc<Self>) {
+        for kind in StreamKind::ALL {
+            if self.held_until(kind).is_none() {
+                self.with_delivery(|delivery| delivery.offer_again(kind));
+            }
+        }
+    }
+}

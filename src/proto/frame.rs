@@ -1,0 +1,120 @@
+//! The four kinds of message that travel between two members. Queues, faults, statistics and delivery work on these types.
+//!
+//! A further kind is a variant of both enums. The compiler then names each place that must decide about it: its queue in
+//! `shared/admission.rs`, its bytes in `codec/link/encoder.rs`, and its destination in `shared/receive/delivery.rs`. Only the
+//! decoder, `codec/link/decoder.rs`, must be found by hand.
+
+use bytes::Bytes;
+
+use super::stream_kind::StreamKind;
+use crate::id::GroupId;
+use crate::raftpb::{ClassCounts, Message, MessageClass, Priority};
+
+/// One message of any kind. Only a link carries the last three.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Frame {
+    /// A message between the members' own Raft.
+    Raft(Message),
+    /// A message between two replicas of a Raft group.
+    Group(GroupId, Message),
+    /// An engine's own message, on the stream of its priority.
+    Bytes(StreamKind, Bytes),
+    Rpc(Rpc),
+}
+
+/// A borrowed [`Frame`]. Most messages are encoded from the caller's memory, and never become an owned one.
+#[derive(Clone, Copy, Debug)]
+pub enum FrameRef<'a> {
+    Raft(&'a Message),
+    Group(GroupId, &'a Message),
+    Bytes(StreamKind, &'a Bytes),
+    Rpc(&'a Rpc),
+}
+
+/// A request, or the answer to one.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Rpc {
+    pub part: Part,
+    /// An answer takes the same stream as its request.
+    pub kind: StreamKind,
+    /// The number that the requester has given the request.
+    pub number: u64,
+    pub body: Bytes,
+}
+
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Part {
+    /// The body needs a response.
+    Request,
+    Response,
+    /// The request is refused: no response follows.
+    Refusal,
+}
+
+impl Frame {
+    #[inline]
+    pub const fn view(&self) -> FrameRef<'_> {
+        match self {
+            Self::Raft(message) => FrameRef::Raft(message),
+            Self::Group(group, message) => FrameRef::Group(*group, message),
+            Self::Bytes(kind, bytes) => FrameRef::Bytes(*kind, bytes),
+            Self::Rpc(rpc) => FrameRef::Rpc(rpc),
+        }
+    }
+
+    pub fn class(&self) -> MessageClass {
+        self.view().class()
+    }
+
+    /// `POST /raft` carries no other kind.
+    pub fn into_raft(self) -> Option<Message> {
+        match self {
+            Self::Raft(message) => Some(message),
+            _ => None,
+        }
+    }
+}
+
+impl<'a> FrameRef<'a> {
+    #[inline]
+    pub fn class(self) -> MessageClass {
+        match self {
+            Self::Raft(message) | Self::Group(_, message) => message.class(),
+            Self::Bytes(kind, _) => Priority::from(kind).into(),
+            Self::Rpc(_) => MessageClass::Other,
+        }
+    }
+
+    #[inline]
+    pub fn payload_bytes(self) -> usize {
+        match self {
+            Self::Raft(message) | Self::Group(_, message) => message.payload_bytes(),
+            Self::Bytes(_, body) | Self::Rpc(Rpc { body, .. }) => body.len(),
+        }
+    }
+
+    /// The parts of variable size.
+    pub fn payloads(self) -> impl Iterator<Item = &'a Bytes> {
+        let (message, body) = match self {
+            Self::Raft(message) | Self::Group(_, message) => (Some(message), None),
+            Self::Bytes(_, body) | Self::Rpc(Rpc { body, .. }) => (None, Some(body)),
+        };
+        message.into_iter().flat_map(Message::payloads).chain(body)
+    }
+}
+
+impl From<Message> for Frame {
+    fn from(message: Message) -> Self {
+        Self::Raft(message)
+    }
+}
+
+impl<'a> FromIterator<&'a Frame> for ClassCounts {
+    fn from_iter<I: IntoIterator<Item = &'a Frame>>(frames: I) -> Self {
+        let mut counts = Self::default();
+        for frame in frames {
+            counts.add(frame.class(), 1);
+        }
+        counts
+    }
+}

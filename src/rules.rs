@@ -1,0 +1,78 @@
+//! The rules of admission, writing and delivery. The simulator switches each one off, and must notice that.
+//!
+//! Without the feature `test-support`, `Rule::holds` is the constant `true`, so a reader of the product can skip each such condition.
+
+#![cfg_attr(not(feature = "io"), allow(dead_code, reason = "only the transport sends and delivers"))]
+
+/// One rule, which is named where the code follows it.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[cfg_attr(not(feature = "test-support"), allow(unreachable_pub, reason = "only the simulator names a rule"))]
+pub enum Rule {
+    /// A sender refuses a message that its receiver would discard for its type or form.
+    FormIsChecked,
+    /// A sender refuses a message that exceeds the receiver's limits.
+    FrameMustFit,
+    /// A full queue keeps room for more important messages.
+    RanksReserveRoom,
+    /// A group takes at most half of a queue's remaining room.
+    GroupQueuesInHalf,
+    /// A heartbeat that finds its queue full is merged into an earlier one.
+    HeartbeatsMerge,
+    /// No message is encoded before one that was queued earlier.
+    QueuedGoFirst,
+
+    /// A long run is written in parts.
+    LongRunLeavesInParts,
+    /// More than half a buffer is written at once.
+    HalfBufferLeavesAtOnce,
+    /// A core writes the first batch of its turn at once.
+    FirstOfTurnLeavesAtOnce,
+    /// A core writes its other batches at the end of its turn.
+    CoreWritesAtEndOfTurn,
+    /// A thread that encodes without a pause gathers its appends.
+    ThreadGathers,
+    /// A thread that has stopped while it gathered does so less often.
+    GathersLessAfterStop,
+    /// A thread without time for its writes leaves them to the core.
+    BusyThreadLeavesToCore,
+    /// The single messages of a thread that competes for its CPU share the core's writes.
+    SinglesShareWrites,
+    /// A backlog that the core's own tasks feed is written directly.
+    BacklogCatchesUp,
+
+    /// A new message is offered only after those that wait.
+    WaitingGoFirst,
+    /// A stream with appends or bytes that wait is not read.
+    StreamIsHeld,
+    /// The waiting lists of a stream that is read are limited.
+    ListsAreLimited,
+    /// Proposals have a waiting list of their own.
+    ProposalsWaitApart,
+    /// The waiting list of a group takes at most half of the remaining room.
+    GroupWaitsInHalf,
+    /// The messages of a peer that was removed or moved are not delivered.
+    RetiredPeerDeliversNothing,
+}
+
+#[cfg(feature = "test-support")]
+thread_local! {
+    static SWITCHED_OFF: std::cell::Cell<Option<Rule>> = const { std::cell::Cell::new(None) };
+}
+
+impl Rule {
+    #[cfg(not(feature = "test-support"))]
+    pub(crate) const fn holds(self) -> bool {
+        true
+    }
+
+    #[cfg(feature = "test-support")]
+    pub(crate) fn holds(self) -> bool {
+        SWITCHED_OFF.get() != Some(self)
+    }
+
+    /// Switches one rule off on this thread, and all others on.
+    #[cfg(feature = "test-support")]
+    pub fn switch_off(rule: Option<Self>) {
+        SWITCHED_OFF.set(rule);
+    }
+}

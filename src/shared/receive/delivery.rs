@@ -1,0 +1,368 @@
+//! Passes the messages of one peer to their destinations, on its core. What the application does not take stays in the
+//! [waiting lists](crate::proto::stream::waiting), whose header says what happens then.
+//!
+//! A panic of a group loses only the messages that it was offered. Any other panic unwinds to the caller, which closes the connection.
+
+use std::mem;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Instant;
+
+use bytes::Bytes;
+
+use super::Arrival;
+use crate::event::{Event, RejectReason};
+use crate::id::{GroupId, MemberId};
+use crate::metrics::Stage;
+use crate::proto::codec::{Batch, StreamKind, screen};
+use crate::proto::frame::Frame;
+use crate::proto::stream::waiting::{Destination, Taken, WaitingLists};
+use crate::raft::{Origin, Raft};
+use crate::raftpb::{ClassCounts, Message, MessageType};
+use crate::rules::Rule;
+use crate::runtime::clock;
+use crate::runtime::core::Core;
+use crate::shared::faults::MessagePath;
+use crate::shared::peer::PeerShared;
+use crate::shared::requests::take_rpc;
+use crate::shared::transport::TransportShared;
+
+/// The list for an engine's next batch keeps room for this many messages: those of one step, if they have 8 bytes or more.
+const SPARE_BYTES_MAX: usize = 1_024;
+
+pub(crate) struct Delivery {
+    transport: Arc<TransportShared>,
+    peer: Arc<PeerShared>,
+    /// The core whose statistics count the calls.
+    core: Option<Rc<Core>>,
+    pub(crate) lists: WaitingLists,
+    /// A list has begun to wait for an offer, and the caller has not scheduled that yet.
+    needs_offer: bool,
+    /// An empty list for an engine's next batch.
+    spare_bytes: Vec<Bytes>,
+}
+
+/// The stream to which a Raft message belongs that has arrived on this link.
+fn stream_of(message: &Message, link: StreamKind) -> StreamKind {
+    if message.is(MessageType::MsgApp) { link } else { StreamKind::Message }
+}
+
+fn is_proposal(message: &Message) -> bool {
+    message.is(MessageType::MsgProp) && Rule::ProposalsWaitApart.holds()
+}
+
+/// The application may remove the peer during any call, so this is checked before each.
+fn delivers(peer: &PeerShared) -> bool {
+    !peer.is_retired() || !Rule::RetiredPeerDeliversNothing.holds()
+}
+
+impl Delivery {
+    pub(crate) fn new(transport: &Arc<TransportShared>, peer: &Arc<PeerShared>) -> Self {
+        Self {
+            transport: Arc::clone(transport),
+            peer: Arc::clone(peer),
+            core: Core::current(),
+            lists: WaitingLists::new(transport.engine.is_some(), transport.config.write_timeout),
+            needs_offer: false,
+            spare_bytes: Vec::new(),
+        }
+    }
+
+    /// True once after a list has begun to wait. The caller then offers it at [`WaitingLists::next_offer`].
+    pub(crate) const fn take_needs_offer(&mut self) -> bool {
+        mem::replace(&mut self.needs_offer, false)
+    }
+
+    /// Delivers one step of a connection. Leaves garbage in the messages of `batch`.
+    pub(crate) fn receive(&mut self, arrival: Arrival, batch: &mut Batch) {
+        let Arrival { kind, decoded_at, is_link, has_only_appends } = arrival;
+        if !batch.frames.is_empty() && self.pass_faults(kind, &mut batch.frames) {
+            self.deliver_frames(kind, decoded_at, &mut batch.frames);
+        }
+        let Some(first) = batch.first() else { return };
+        if has_only_appends || !is_link {
+            let may_have_proposals = !has_only_appends && kind == StreamKind::Message;
+            return self.deliver_batch(kind, decoded_at, batch, may_have_proposals);
+        }
+        let own = stream_of(first, kind);
+        let is_of_other = |message: &mut Message| stream_of(message, kind) != own;
+        let others = batch.edit(|messages| Vec::from_iter(messages.extract_if(.., is_of_other)));
+        self.deliver_batch(own, decoded_at, batch, own == StreamKind::Message);
+        if let Some(other) = others.first().map(|first| stream_of(first, kind)) {
+            self.deliver_batch(other, decoded_at, &mut Batch::from(others), other == StreamKind::Message);
+        }
+    }
+
+    /// Lends a batch of one stream to the transport's own Raft if no earlier message waits, and offers it the rest.
+    fn deliver_batch(
+        &mut self,
+        kind: StreamKind,
+        decoded_at: Instant,
+        batch: &mut Batch,
+        may_have_proposals: bool,
+    ) {
+        if self.peer.faults.any() {
+            let mut frames = batch.edit(|messages| Vec::from_iter(messages.drain(..).map(Frame::Raft)));
+            if self.pass_faults(kind, &mut frames) {
+                self.deliver_frames(kind, decoded_at, &mut frames);
+            }
+            return;
+        }
+        let has_proposals = may_have_proposals && batch.iter().any(is_proposal);
+        let is_first = self.lists.is_flowing(kind) || !Rule::WaitingGoFirst.holds();
+        let mut lent = 0;
+        if !has_proposals && is_first && delivers(&self.peer) {
+            lent =
+                self.transport.raft.process_ref(self.origin(Destination::Raft(kind)), batch).min(batch.len());
+            if lent > 0 {
+                self.count_call(lent);
+                self.count_taken(Taken { messages: lent, since: decoded_at });
+            }
+        }
+        if lent < batch.len() {
+            batch.edit(|messages| {
+                messages.drain(..lent);
+                self.offer_stream(kind, decoded_at, messages, &mut Vec::new());
+            });
+        }
+    }
+
+    /// Holds back the frames to which injected faults apply, and leaves the others. Returns false if the peer is paused.
+    #[inline]
+    fn pass_faults(&self, kind: StreamKind, frames: &mut Vec<Frame>) -> bool {
+        let path = MessagePath::of(kind);
+        if self.peer.faults.is_paused() {
+            self.reject(frames.iter().collect(), RejectReason::Paused);
+            frames.clear();
+            return false;
+        }
+        if self.peer.faults.affect(path) {
+            let dropped = self.peer.hold(path, clock::now(), frames.drain(..));
+            self.reject(dropped.iter().collect(), RejectReason::Injected);
+        }
+        true
+    }
+
+    /// Delivers frames of this stream that have passed the faults, each to its destination. Leaves `frames` empty.
+    pub(crate) fn deliver_frames(&mut self, kind: StreamKind, decoded_at: Instant, frames: &mut Vec<Frame>) {
+        let mut messages = Vec::new();
+        let mut bytes = mem::take(&mut self.spare_bytes);
+        // Consecutive messages of one group and stream are delivered in one call.
+        let mut run = (GroupId(0), kind);
+        let mut of_run = Vec::new();
+        for frame in frames.drain(..) {
+            match frame {
+                Frame::Raft(message) => messages.push(message),
+                Frame::Group(group, message) => {
+                    let next = (group, stream_of(&message, kind));
+                    if next != run {
+                        self.deliver_to_group(run, &mut of_run);
+                        run = next;
+                    }
+                    of_run.push(message);
+                }
+                Frame::Bytes(_, body) => bytes.push(body),
+                Frame::Rpc(rpc) => take_rpc(&self.transport, &self.peer, rpc, |body, responder| {
+                    self.transport.serve(self.peer.id, body, responder);
+                }),
+            }
+        }
+        self.deliver_to_group(run, &mut of_run);
+        if !messages.is_empty() || !bytes.is_empty() {
+            self.offer_stream(kind, decoded_at, &mut messages, &mut bytes);
+        }
+        bytes.shrink_to(SPARE_BYTES_MAX);
+        self.spare_bytes = bytes;
+    }
+
+    /// Offers what waits for this stream again, unless the peer is paused.
+    pub(crate) fn offer_again(&mut self, kind: StreamKind) {
+        if self.lists.left_of(kind) == 0 {
+            return;
+        }
+        if self.peer.faults.is_paused() {
+            self.settle_stream(kind, 0);
+        } else {
+            self.offer_stream(kind, clock::now(), &mut Vec::new(), &mut Vec::new());
+        }
+    }
+
+    /// Offers the waiting and then the new messages of a stream to the engine, or to the transport's own Raft.
+    fn offer_stream(
+        &mut self,
+        kind: StreamKind,
+        decoded_at: Instant,
+        messages: &mut Vec<Message>,
+        bytes: &mut Vec<Bytes>,
+    ) {
+        let mut taken = self.offer_to_engine(kind, decoded_at, bytes);
+        if kind == StreamKind::Message {
+            let mut proposals = Vec::from_iter(messages.extract_if(.., |message| is_proposal(message)));
+            taken += self.offer_to_raft(Destination::Proposals, decoded_at, &mut proposals);
+        }
+        taken += self.offer_to_raft(Destination::Raft(kind), decoded_at, messages);
+        if self.peer.is_retired() {
+            let left = self.lists.drain(kind);
+            self.reject(left, RejectReason::Stopped);
+        }
+        if !self.lists.is_flowing(kind) || self.lists.left_of(kind) > 0 {
+            self.settle_stream(kind, taken);
+        }
+    }
+
+    fn settle_stream(&mut self, kind: StreamKind, taken: usize) {
+        // The clock is read again, because the application may have taken long.
+        let now = clock::now();
+        let dropped = self.lists.settle_stream(kind, now, taken);
+        self.needs_offer |= self.lists.held_until(kind, now).is_some();
+        self.reject(dropped, RejectReason::HostFull);
+    }
+
+    fn offer_to_engine(&mut self, kind: StreamKind, decoded_at: Instant, batch: &mut Vec<Bytes>) -> usize {
+        let Self { transport, peer, core, lists, .. } = self;
+        let Some(engine) = &transport.engine else { return 0 };
+        let taken = lists.offer_bytes(kind, decoded_at, batch, |messages| {
+            if delivers(peer) {
+                count_call(core.as_deref(), messages.len());
+                let count = engine.receive(peer.id, kind.into(), messages);
+                messages.drain(..count.min(messages.len()));
+            }
+        });
+        self.count_taken(taken)
+    }
+
+    fn offer_to_raft(&mut self, to: Destination, decoded_at: Instant, batch: &mut Vec<Message>) -> usize {
+        if batch.is_empty() && !self.lists.has_waiting(to) {
+            return 0;
+        }
+        let origin = self.origin(to);
+        let Self { transport, peer, core, lists, .. } = self;
+        let taken = lists.offer(to, decoded_at, batch, |messages| {
+            if delivers(peer) {
+                count_call(core.as_deref(), messages.len());
+                transport.raft.process(origin, messages);
+            }
+        });
+        self.count_taken(taken)
+    }
+
+    /// Delivers messages to one group, or adds them to its waiting list. Leaves `batch` empty.
+    fn deliver_to_group(&mut self, (id, kind): (GroupId, StreamKind), batch: &mut Vec<Message>) {
+        if batch.is_empty() {
+            return;
+        }
+        let Some(group) = self.transport.groups.get(id) else {
+            for message in batch.iter().take_while(|_| delivers(&self.peer)) {
+                self.guard("unknown_group", || self.transport.raft.unknown_group(id, message));
+            }
+            self.reject(batch.iter().collect(), RejectReason::UnknownGroup);
+            return batch.clear();
+        };
+        batch.retain(|message| {
+            let screened = screen(message, group.replica, MemberId(message.from()));
+            if let Err(implausible) = screened {
+                self.reject(ClassCounts::of(message.class(), 1), RejectReason::Implausible(implausible));
+            }
+            screened.is_ok()
+        });
+        let to = Destination::Group { group: id, replica: group.replica, kind };
+        if self.lists.has_waiting(to) {
+            self.lists.offer(to, self.transport.epoch, batch, |_| ());
+            self.settle_group(to, None);
+        } else {
+            self.offer_to_group(to, Some(&*group.raft), batch);
+        }
+    }
+
+    pub(crate) fn offer_to_due_groups(&mut self) {
+        for to in self.lists.due_groups(clock::now()) {
+            let Destination::Group { group, replica, .. } = to else { continue };
+            // The group may have been closed, and perhaps reopened for another replica.
+            let group = self.transport.groups.get(group).filter(|group| group.replica == replica);
+            self.offer_to_group(to, group.as_ref().map(|group| &*group.raft), &mut Vec::new());
+        }
+    }
+
+    fn offer_to_group(&mut self, to: Destination, raft: Option<&dyn Raft>, batch: &mut Vec<Message>) {
+        let had_list = self.lists.has_waiting(to);
+        let origin = self.origin(to);
+        let Self { transport, peer, core, lists, .. } = self;
+        // The time of a group's wait is not measured.
+        let taken = lists.offer(to, transport.epoch, batch, |messages| {
+            let reason = match raft {
+                Some(raft) if delivers(peer) => {
+                    count_call(core.as_deref(), messages.len());
+                    if !guard(transport, "process of a group", || raft.process(origin, messages)) {
+                        messages.clear();
+                    }
+                    return;
+                }
+                Some(_) => RejectReason::Stopped,
+                None => RejectReason::UnknownGroup,
+            };
+            transport.report_rejected(peer.id, &peer.metrics, messages.iter().collect(), reason);
+            messages.clear();
+        });
+        if had_list || self.lists.has_waiting(to) {
+            self.needs_offer |= !had_list;
+            self.settle_group(to, Some(taken.messages));
+        }
+    }
+
+    fn settle_group(&mut self, to: Destination, taken: Option<usize>) {
+        let dropped = self.lists.settle_group(to, clock::now(), taken);
+        self.reject(dropped, RejectReason::HostFull);
+    }
+
+    /// No more messages will arrive on this stream: reports those that wait as rejected.
+    pub(crate) fn end(&mut self, kind: StreamKind) {
+        let held_back = self.peer.faults.drain(MessagePath::of(kind));
+        self.reject(held_back.iter().collect(), RejectReason::Injected);
+        let left = self.lists.drain(kind);
+        self.reject(left, RejectReason::Stopped);
+    }
+
+    fn origin(&self, to: Destination) -> Origin {
+        Origin { peer: self.peer.id, via: to.kind().into(), proposals: to == Destination::Proposals }
+    }
+
+    fn reject(&self, counts: ClassCounts, reason: RejectReason) {
+        self.transport.report_rejected(self.peer.id, &self.peer.metrics, counts, reason);
+    }
+
+    fn guard(&self, task: &'static str, call: impl FnOnce()) {
+        guard(&self.transport, task, call);
+    }
+
+    fn count_call(&self, messages: usize) {
+        count_call(self.core.as_deref(), messages);
+    }
+
+    fn count_taken(&self, Taken { messages, since }: Taken) -> usize {
+        if messages > 0 {
+            self.peer.core.stages.record(
+                Stage::HandedOver,
+                clock::now().saturating_duration_since(since),
+                messages,
+            );
+        }
+        messages
+    }
+}
+
+fn count_call(core: Option<&Core>, messages: usize) {
+    if let Some(core) = core {
+        core.note_processed(messages);
+    }
+}
+
+/// Calls the application. Returns false after a panic, which it reports.
+fn guard(transport: &TransportShared, task: &'static str, call: impl FnOnce()) -> bool {
+    let has_returned = catch_unwind(AssertUnwindSafe(call)).is_ok();
+    if !has_returned {
+        transport.count_panic();
+        transport.observe(&Event::Panicked { task });
+    }
+    has_returned
+}

@@ -1,0 +1,209 @@
+//! The one way of a received message, on whichever thread reads its connection.
+//!
+//! ```text
+//!   socket --> Receiver: decode, count, screen --> Recipient
+//!                                                    |-- on the core: Delivery --> faults --> the application, or a waiting list
+//!                                                    '-- on the application's thread: `peer/lease.rs`
+//! ```
+
+mod delivery;
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+pub(crate) use self::delivery::Delivery;
+use super::peer::PeerShared;
+use super::transport::TransportShared;
+use crate::event::RejectReason;
+use crate::id::MemberId;
+use crate::metrics::Stage;
+use crate::proto::codec::{Batch, Implausible, StreamKind, message_size, screen};
+use crate::proto::frame::Frame;
+use crate::proto::http::body::BodyDecoder;
+use crate::proto::stream::{ReadError, Received, Step, StreamReader, StreamReaderConfig};
+use crate::raftpb::{ClassCounts, Message, MessageType};
+use crate::runtime::clock;
+
+/// Takes what a [`Receiver`] has decoded.
+pub(crate) trait Recipient {
+    /// So many heartbeats of the other end have arrived in all. `echo` is its latest answer to ours.
+    fn exchange_echoes(&mut self, heartbeats: u64, echo: Option<u8>);
+
+    /// Takes the messages and the frames of one step. Returns false if no further step may follow now.
+    fn deliver(&mut self, arrival: Arrival, batch: &mut Batch) -> bool;
+}
+
+/// How a batch has arrived.
+#[derive(Clone, Copy)]
+pub(crate) struct Arrival {
+    pub(crate) kind: StreamKind,
+    pub(crate) decoded_at: Instant,
+    /// A link carries acks together with appends. The acks belong to the `message` stream.
+    is_link: bool,
+    /// All Raft messages of the batch are appends, as in most batches.
+    has_only_appends: bool,
+}
+
+/// The reading end of one connection.
+pub(crate) struct Receiver {
+    transport: Arc<TransportShared>,
+    peer: Arc<PeerShared>,
+    kind: StreamKind,
+    is_link: bool,
+    pub(crate) decoder: StreamReader,
+    counts: Counts,
+}
+
+/// The counts that are not in the metrics yet, which all threads share.
+#[derive(Default)]
+struct Counts {
+    bytes: u64,
+    appends: u64,
+    append_bytes: u64,
+    /// Messages that were decoded singly, which takes less than a microsecond.
+    singles: usize,
+}
+
+impl Receiver {
+    /// `body` is that of etcd's stream, and a link has none. `rest` has followed the handshake.
+    pub(crate) fn new(
+        transport: &Arc<TransportShared>,
+        peer: &Arc<PeerShared>,
+        kind: StreamKind,
+        body: Option<BodyDecoder>,
+        rest: &[u8],
+    ) -> Self {
+        let config = &transport.config;
+        let settings = StreamReaderConfig {
+            kind,
+            local: config.id,
+            remote: peer.id,
+            limits: config.frames,
+            dialect: config.dialect,
+            read_timeout: config.read_timeout,
+        };
+        let pool = peer.core.pool.clone();
+        let is_link = body.is_none();
+        let decoder = match body {
+            Some(body) => StreamReader::new(&settings, body, rest, pool, clock::now()),
+            None => StreamReader::for_link(&settings, rest, pool, clock::now()),
+        };
+        let transport = Arc::clone(transport);
+        Self { transport, peer: Arc::clone(peer), kind, is_link, decoder, counts: Counts::default() }
+    }
+
+    /// Decodes what was read at `read_at`, and passes it on in steps that fit the processor's cache: etcd's `decodeLoop`. Returns
+    /// [`Step::More`] if the recipient has stopped that early. `batch` is empty before and after.
+    pub(crate) fn decode(
+        &mut self,
+        read_at: Instant,
+        batch: &mut Batch,
+        recipient: &mut impl Recipient,
+    ) -> Result<Step, ReadError> {
+        batch.keep_frames_apart();
+        loop {
+            let step = self.decoder.decode_step(read_at, batch);
+            let mut received = self.decoder.take_received();
+            if step.is_err() {
+                // The decoder does not report the size of messages that precede a broken frame.
+                let of_frames = batch.frames.iter().map(|frame| frame.view().payload_bytes() as u64);
+                let message_bytes = batch.iter().map(|message| self.size(message)).chain(of_frames).sum();
+                received = Received { message_bytes, ..Received::default() };
+            }
+            recipient.exchange_echoes(self.decoder.link_heartbeats(), self.decoder.take_echo());
+            let arrival = self.screen(read_at, batch, received);
+            let goes_on = recipient.deliver(arrival, batch) && step == Ok(Step::More);
+            debug_assert!(batch.frames.is_empty(), "the recipient takes all frames");
+            if !goes_on {
+                batch.recycle();
+                return step;
+            }
+            batch.reuse();
+        }
+    }
+
+    /// Counts the batch, and rejects what the application must not get. An engine takes only bytes, and Raft none.
+    fn screen(&mut self, read_at: Instant, batch: &mut Batch, received: Received) -> Arrival {
+        let decoded_at = self.count(read_at, batch.count(), received);
+        let is_engine = self.transport.engine.is_some();
+        let has_only_appends = received.screened == batch.len() && batch.frames.is_empty() && !is_engine;
+        if has_only_appends {
+            self.counts.appends += batch.len() as u64;
+            self.counts.append_bytes += received.message_bytes;
+        } else if !batch.is_empty() {
+            batch.edit(|messages| messages.retain(|message| self.admits(message)));
+        }
+        if !is_engine && !batch.frames.is_empty() {
+            for frame in batch.frames.extract_if(.., |frame| matches!(frame, Frame::Bytes(..))) {
+                self.reject(ClassCounts::of(frame.class(), 1), Implausible::To);
+            }
+        }
+        Arrival { kind: self.kind, decoded_at, is_link: self.is_link, has_only_appends }
+    }
+
+    fn admits(&mut self, message: &Message) -> bool {
+        if message.from() != self.peer.id.0 {
+            // A forwarded message, such as a proposal, counts for its first sender.
+            let bytes = self.size(message);
+            self.transport.metrics.of(MemberId(message.from())).received_bytes.add(bytes);
+            self.counts.bytes = self.counts.bytes.saturating_sub(bytes);
+        }
+        if message.is(MessageType::MsgApp) {
+            self.counts.appends += 1;
+            self.counts.append_bytes += self.size(message);
+        }
+        let screened = match self.transport.engine {
+            Some(_) => Err(Implausible::To),
+            None => screen(message, self.transport.config.id, self.peer.id),
+        };
+        match screened {
+            Ok(()) => self.transport.note_received(&self.peer, message),
+            Err(implausible) => self.reject(ClassCounts::of(message.class(), 1), implausible),
+        }
+        screened.is_ok()
+    }
+
+    fn reject(&self, counts: ClassCounts, implausible: Implausible) {
+        let reason = RejectReason::Implausible(implausible);
+        self.transport.report_rejected(self.peer.id, &self.peer.metrics, counts, reason);
+    }
+
+    /// Counts what a step has decoded, and returns when that was. A single message is not worth a look at the clock.
+    fn count(&mut self, read_at: Instant, messages: usize, received: Received) -> Instant {
+        if received.link_heartbeat_bytes > 0 {
+            self.transport.metrics.id_zero().received_bytes.add(received.link_heartbeat_bytes);
+        }
+        self.counts.bytes += received.message_bytes;
+        if messages <= 1 {
+            self.counts.singles += messages;
+            return read_at;
+        }
+        let now = clock::now();
+        self.peer.core.stages.record(Stage::Received, now.saturating_duration_since(read_at), messages);
+        now
+    }
+
+    fn size(&self, message: &Message) -> u64 {
+        message_size(message, self.transport.config.dialect) as u64
+    }
+
+    /// Adds the counts to the metrics. The core does that every 100 ms.
+    pub(crate) fn publish_counts(&mut self) {
+        let Counts { bytes, appends, append_bytes, singles } = std::mem::take(&mut self.counts);
+        if bytes > 0 {
+            self.peer.metrics.received_bytes.add(bytes);
+        }
+        if singles > 0 {
+            self.peer.core.stages.record(Stage::Received, Duration::ZERO, singles);
+        }
+        if appends > 0 {
+            self.transport.metrics.server.received().add_at(clock::now(), appends, append_bytes);
+        }
+    }
+}
+
+impl Drop for Receiver {
+    fn drop(&mut self) {
+        self.publish_counts();
+    }
+}

@@ -1,0 +1,378 @@
+//! The one way of a message that is sent, on any thread. Each core is woken at most once for a call.
+//!
+//! ```text
+//!   batch --> runs, one for each peer --> admission --> faults --> the stream's encoder or queue, or the pipeline
+//!                                                                  '--> at the end of the run: the write policy
+//! ```
+
+mod batches;
+mod run;
+
+use std::borrow::Borrow;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use smallvec::SmallVec;
+
+use self::run::{InRun, Run};
+use crate::event::{DropReason, Event};
+use crate::id::MemberId;
+use crate::proto::codec::StreamKind;
+use crate::proto::frame::{Frame, FrameRef};
+use crate::proto::stream::policy::{HELD_MAX, Sender, Way};
+use crate::raftpb::{ClassCounts, Message, MessageClass, MessageType};
+use crate::runtime::clock::{self, Moment};
+use crate::runtime::core::Core;
+use crate::runtime::message::{CoreShared, Dirty};
+use crate::shared::admission::{Queue, check_form, queue};
+use crate::shared::drops::Told;
+use crate::shared::faults::MessagePath;
+use crate::shared::peer::PeerShared;
+use crate::shared::stream::{Outgoing, Remaining, SendGuard, enqueue};
+use crate::shared::transport::TransportShared;
+
+/// The result of sending a batch.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub struct Sent {
+    /// Messages that were sent or queued.
+    pub accepted: usize,
+    /// Messages that were dropped. The reasons are reported to the observer, and the peer to raft as unreachable, unless the peer
+    /// is unknown or paused, or the message is invalid. For a MsgSnap raft always gets a `report_snapshot`.
+    pub dropped: usize,
+}
+
+/// The senders of one peer that a run has used.
+#[derive(Default)]
+struct SendGuards<'p> {
+    senders: [Option<SendGuard<'p>>; 2],
+    /// True if the run has queued messages for the pipeline.
+    pipeline: bool,
+}
+
+/// One call of `send`, on any thread.
+pub(crate) struct SendCall<'a> {
+    transport: &'a Arc<TransportShared>,
+    current_core: Option<Rc<Core>>,
+    moment: Moment,
+    sent: Sent,
+    last_drop: Option<DropReason>,
+    /// The batch has messages for several peers.
+    is_fan_out: bool,
+    /// Cores that were notified: each is woken once per batch.
+    cores_to_wake: SmallVec<[Arc<CoreShared>; 2]>,
+}
+
+impl<'a> SendCall<'a> {
+    pub(crate) fn new(transport: &'a Arc<TransportShared>) -> Self {
+        let current_core = Core::current();
+        let moment = match &current_core {
+            Some(core) => core.moment(),
+            None => {
+                transport.cores[0].cpu_users.note_current_thread();
+                Moment { now: clock::now(), is_on_core: false }
+            }
+        };
+        Self {
+            transport,
+            current_core,
+            moment,
+            sent: Sent::default(),
+            last_drop: None,
+            is_fan_out: false,
+            cores_to_wake: SmallVec::new(),
+        }
+    }
+
+    /// Sends a request, a response or the bytes of an engine, or returns why that was dropped.
+    pub(crate) fn send_frame(mut self, peer: &Arc<PeerShared>, mut frame: Frame) -> Result<(), DropReason> {
+        let mut guards = SendGuards::default();
+        self.push_through_faults(peer, &mut guards, &mut frame);
+        self.finish_run(peer, guards);
+        self.last_drop.map_or(Ok(()), Err)
+    }
+
+    /// Sends messages that injected faults have held back.
+    pub(crate) fn send_released(mut self, peer: &Arc<PeerShared>, frames: &mut [Frame]) {
+        let mut guards = SendGuards::default();
+        for frame in frames {
+            self.push(peer, &mut guards, frame);
+        }
+        self.finish_run(peer, guards);
+    }
+
+    /// Sends the messages of groups, which come in one batch for each member. Messages that must be queued are moved.
+    pub(crate) fn send_of_groups<'m>(
+        mut self,
+        batches: impl ExactSizeIterator<Item = (MemberId, &'m mut [Frame])>,
+    ) -> Sent {
+        self.is_fan_out = batches.len() > 1;
+        for (to, frames) in batches {
+            let Some(peer) = self.peer(to) else {
+                self.drop_unknown(to, frames.iter().collect());
+                continue;
+            };
+            let mut guards = SendGuards::default();
+            for frame in frames {
+                if self.admit(&peer, Frame::view(frame)) {
+                    self.push_through_faults(&peer, &mut guards, frame);
+                }
+            }
+            self.finish_run(&peer, guards);
+        }
+        self.sent
+    }
+
+    #[inline]
+    fn peer(&self, id: MemberId) -> Option<Arc<PeerShared>> {
+        self.transport.peer(id).or_else(|| self.transport.remotes.lock().used(id, clock::now()).cloned())
+    }
+
+    /// Sends the messages at the front of `run` that go to one peer, and returns their number.
+    fn send_run(&mut self, run: &mut (impl Run + ?Sized)) -> usize {
+        let Some(first) = run.all().first() else { return 0 };
+        let to = MemberId(first.borrow().to());
+        let Some(peer) = self.peer(to) else {
+            let count = count_to(run.all(), to);
+            self.drop_unknown(to, run.all()[..count].iter().map(Borrow::<Message>::borrow).collect());
+            return count;
+        };
+        let mut guards = SendGuards::default();
+        let done = self.push_run(&peer, &mut guards, run);
+        self.is_fan_out |= done < run.all().len();
+        self.finish_run(&peer, guards);
+        done
+    }
+
+    /// Pushes the messages at the front of `run` that go to `peer`, and returns their number.
+    fn push_run<'p>(
+        &mut self,
+        peer: &'p PeerShared,
+        guards: &mut SendGuards<'p>,
+        run: &mut (impl Run + ?Sized),
+    ) -> usize {
+        let has_faults = peer.faults.any();
+        let mut done = 0;
+        while let rest @ [next, ..] = &run.all()[done..] {
+            if (*next).borrow().to() != peer.id.0 {
+                break;
+            }
+            peer.answers.note_sent((*next).borrow());
+            let guard = &mut guards.senders[StreamKind::Msgapp as usize];
+            let takes_appends = || peer.sender(StreamKind::Msgapp).is_up() && !peer.is_engine();
+            let begins_appends = || (*next).borrow().is(MessageType::MsgApp) && takes_appends();
+            let mut encoded = 0;
+            // Only valid appends fit the frame of a run, so they need no other check.
+            if !has_faults && (guard.is_some() || begins_appends()) {
+                let guard = guard.get_or_insert_with(|| self.begin_run(peer, StreamKind::Msgapp));
+                encoded = guard.push_appends(rest);
+                self.sent.accepted += encoded;
+            }
+            if encoded == 0 && self.admit(peer, FrameRef::Raft(run.all()[done].borrow())) {
+                self.push_through_faults(peer, guards, InRun(run, done));
+            }
+            done += encoded.max(1);
+        }
+        done
+    }
+
+    /// Drops a message of the application that its receiver would discard. Returns true for any other.
+    #[inline]
+    fn admit(&mut self, peer: &PeerShared, frame: FrameRef<'_>) -> bool {
+        let checked = check_form(frame, self.transport.config.id);
+        if let Err(reason) = checked {
+            self.drop_message(peer, reason, Dropped::of(frame));
+        }
+        checked.is_ok()
+    }
+
+    #[inline]
+    fn push_through_faults<'p>(
+        &mut self,
+        peer: &'p PeerShared,
+        guards: &mut SendGuards<'p>,
+        message: impl Outgoing,
+    ) {
+        if peer.faults.is_paused() {
+            self.drop_message(peer, DropReason::Paused, Dropped::of(message.view()));
+        } else if peer.faults.affect(MessagePath::Sent) {
+            self.hold(peer, message.into_frame());
+        } else {
+            self.push(peer, guards, message);
+        }
+    }
+
+    #[cold]
+    fn hold(&mut self, peer: &PeerShared, frame: Frame) {
+        let dropped = peer.hold(MessagePath::Sent, self.moment.now, [frame]);
+        self.sent.accepted += usize::from(dropped.is_empty());
+        for lost in &dropped {
+            self.drop_message(peer, DropReason::Injected, Dropped::of(lost.view()));
+        }
+    }
+
+    /// Pushes a message into its stream or the pipeline.
+    fn push<'p>(&mut self, peer: &'p PeerShared, guards: &mut SendGuards<'p>, message: impl Outgoing) {
+        let dropped = Dropped::of(message.view());
+        let pushed = queue(peer, message.view(), &self.transport.config).and_then(|queue| match queue {
+            Queue::Stream(kind) => {
+                let guard = &mut guards.senders[kind as usize];
+                guard.get_or_insert_with(|| self.begin_run(peer, kind)).push(message)
+            }
+            Queue::Pipeline => {
+                guards.pipeline = true;
+                let message = message.into_frame().into_raft().expect("no other kind is posted");
+                enqueue(&peer.pipeline, message, clock::now())
+            }
+        });
+        match pushed {
+            Ok(()) => self.sent.accepted += 1,
+            // The message was merged into a queued heartbeat.
+            Err(reason @ DropReason::Superseded) => {
+                self.sent.accepted += 1;
+                self.count_drop(peer, reason, dropped);
+            }
+            Err(reason) => self.drop_message(peer, reason, dropped),
+        }
+    }
+
+    /// For peers of another core, a core counts as an ordinary thread, because work left to that other core
+    /// costs a wake-up.
+    fn begin_run<'p>(&self, peer: &'p PeerShared, kind: StreamKind) -> SendGuard<'p> {
+        let is_on_other_core = self.current_core.is_some() && self.core_of(peer).is_none();
+        let moment =
+            if is_on_other_core { Moment { now: clock::now(), is_on_core: false } } else { self.moment };
+        peer.sender(kind).begin_run(moment)
+    }
+
+    /// The peer's core, if this thread is that core.
+    fn core_of(&self, peer: &PeerShared) -> Option<&Rc<Core>> {
+        self.current_core.as_ref().filter(|core| Arc::ptr_eq(&core.shared, &peer.core))
+    }
+
+    fn finish_run(&mut self, peer: &Arc<PeerShared>, guards: SendGuards<'_>) {
+        if guards.pipeline {
+            self.notify_pipeline(peer);
+        }
+        for (kind, guard) in StreamKind::ALL.into_iter().zip(guards.senders) {
+            let Some(guard) = guard else { continue };
+            let sender = match self.core_of(peer) {
+                Some(core) => Sender::OwnCore { is_first_of_turn: core.begin_batch() },
+                None => Sender::Thread { is_single_message: self.sent.accepted == 1 && !self.is_fan_out },
+            };
+            match guard.finish(sender) {
+                Remaining::Nothing => {}
+                Remaining::NewWork => self.leave_to_core(peer, kind),
+                Remaining::NotifiedWork => self.wake_later(peer),
+                Remaining::HeldMessages => {
+                    peer.post_dirty(Dirty::Stream(kind));
+                    peer.core.wake_timer.fire_by(self.moment.now + HELD_MAX);
+                }
+            }
+        }
+        // The peer was stopped during this call: its tasks may not report these drops any more. Not done here, because a
+        // payload that sends when it is dropped may hold the encoder's lock.
+        if peer.stopped.load(Ordering::SeqCst) {
+            self.transport.report_unsent_later(peer);
+        }
+    }
+
+    /// Leaves a write to the core: directly on the peer's own core, by a message from other threads.
+    fn leave_to_core(&mut self, peer: &Arc<PeerShared>, kind: StreamKind) {
+        let slot = peer.slot.load(Ordering::Acquire);
+        match self.core_of(peer) {
+            // The size is looked at when the stream is next in the round.
+            Some(core) => match Way::of(0, !self.is_fan_out) {
+                Way::InRound => core.schedule_write(slot, kind),
+                Way::ByRing => core.wake_service(slot, kind),
+            },
+            None => {
+                peer.post_dirty(Dirty::Stream(kind));
+                self.wake_later(peer);
+            }
+        }
+    }
+
+    /// Notifies the core that there are messages to post. This uses a message even on the peer's own core,
+    /// because a task must not start in the middle of this call.
+    fn notify_pipeline(&mut self, to: &PeerShared) {
+        let mut guard = to.pipeline.lock();
+        let is_new = guard.announce();
+        let is_notified = guard.is_announced();
+        drop(guard);
+        if is_new {
+            to.post_dirty(Dirty::Pipeline);
+        }
+        if is_notified {
+            self.wake_later(to);
+        }
+    }
+
+    fn wake_later(&mut self, to: &PeerShared) {
+        if !self.cores_to_wake.iter().any(|core| Arc::ptr_eq(core, &to.core)) {
+            self.cores_to_wake.push(Arc::clone(&to.core));
+        }
+    }
+
+    /// Drops messages to an unknown member. No core owns it, so the observer is called here, and a lost
+    /// snapshot is reported to raft on the first core.
+    fn drop_unknown(&mut self, to: MemberId, counts: ClassCounts) {
+        self.sent.dropped += counts.total();
+        let shared = self.transport;
+        let reason = DropReason::UnknownPeer;
+        shared.report_snapshots_lost(&shared.cores[0], to, counts.get(MessageClass::Snapshot));
+        for (class, messages) in counts.iter() {
+            shared.metrics.other().dropped.count(reason, class, messages);
+            shared.observe(&Event::Dropped { peer: to, class, messages, reason });
+        }
+    }
+
+    fn drop_message(&mut self, to: &PeerShared, reason: DropReason, dropped: Dropped) {
+        self.sent.dropped += 1;
+        self.last_drop = Some(reason);
+        self.count_drop(to, reason, dropped);
+        if dropped.class == MessageClass::Snapshot {
+            self.transport.report_snapshots_lost(&to.core, to.id, 1);
+        }
+    }
+
+    /// Counts a drop, which the peer's core reports later: raft's callbacks never run inside `send`.
+    fn count_drop(&mut self, to: &PeerShared, reason: DropReason, dropped: Dropped) {
+        if to.drops.count(reason, dropped.class, dropped.told) {
+            to.post_dirty(Dirty::Drops);
+            self.wake_later(to);
+        }
+    }
+}
+
+impl Drop for SendCall<'_> {
+    /// On drop, so that the cores are woken even if the application's iterator panics.
+    fn drop(&mut self) {
+        for core in &self.cores_to_wake {
+            core.doorbell.ring();
+        }
+    }
+}
+
+/// What is known of a dropped message.
+#[derive(Clone, Copy)]
+struct Dropped {
+    class: MessageClass,
+    told: Told,
+}
+
+impl Dropped {
+    fn of(frame: FrameRef<'_>) -> Self {
+        let told = match frame {
+            FrameRef::Raft(_) | FrameRef::Rpc(_) => Told::Raft,
+            FrameRef::Group(group, message) => Told::Group(group, MemberId(message.to())),
+            FrameRef::Bytes(..) => Told::Caller,
+        };
+        Self { class: frame.class(), told }
+    }
+}
+
+/// Returns how many messages at the front go to this member.
+fn count_to(messages: &[impl Borrow<Message>], to: MemberId) -> usize {
+    messages.iter().take_while(|message| (*message).borrow().to() == to.0).count()
+}
