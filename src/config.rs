@@ -314,6 +314,15 @@ impl Config {
         wrong(setting, advice.to_owned())
     }
 
+    pub(crate) fn validate_for_engine(&self) -> Result<(), ConfigError> {
+        self.validate()?;
+        if !self.links {
+            let advice = "the messages of an engine travel only on links: leave this on".to_owned();
+            return Err(ConfigError { setting: "links", advice });
+        }
+        Ok(())
+    }
+
     /// How this member identifies itself in handshakes. Call [`Config::validate`] first.
     pub(crate) fn identity(&self) -> Identity {
         Identity {

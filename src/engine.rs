@@ -29,6 +29,12 @@ pub trait Engine: Send + Sync + 'static {
     fn report_loss(&self, peer: MemberId, priority: Priority) {
         let _ = (peer, priority);
     }
+
+    /// Reports that messages of this priority can be sent to the peer, for the first time or again. An engine that has relied on TCP
+    /// repeats here what the peer may have missed.
+    fn report_connected(&self, peer: MemberId, priority: Priority) {
+        let _ = (peer, priority);
+    }
 }
 
 impl<F: Fn(MemberId, Priority, &[Bytes]) -> usize + Send + Sync + 'static> Engine for F {
@@ -37,7 +43,7 @@ impl<F: Fn(MemberId, Priority, &[Bytes]) -> usize + Send + Sync + 'static> Engin
     }
 }
 
-/// Why [`Transport::send_bytes`](crate::Transport::send_bytes) refused a message. The message is not sent.
+/// Why [`Peers`](crate::Peers) or [`Transport::send_bytes`](crate::Transport::send_bytes) refused a message. The message is not sent.
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
 #[non_exhaustive]
 pub enum SendError {
@@ -51,7 +57,9 @@ pub enum SendError {
     #[error("the peer is connected without a link: it must be raftring, and proxies must forward TCP")]
     NoLink,
     /// The peer runs raftring 0.5.0 or earlier, or its transport receives the messages of [`Raft`].
-    #[error("the peer takes only Raft messages: upgrade it, and start it with `Transport::start_engine`")]
+    #[error(
+        "the peer takes only Raft messages: upgrade it, and start it with `Inputs` or `Transport::start_engine`"
+    )]
     Unsupported,
     /// The queue for this peer and priority is full, or all queues together are.
     #[error("the queue is full, because the peer or the network is too slow: try again later")]

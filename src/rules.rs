@@ -25,6 +25,8 @@ pub enum Rule {
     LongRunLeavesInParts,
     /// More than half a buffer is written at once.
     HalfBufferLeavesAtOnce,
+    /// An engine that reads its links writes when its input has drained.
+    EngineWritesWhenDrained,
     /// A core writes the first batch of its turn at once.
     FirstOfTurnLeavesAtOnce,
     /// A core writes its other batches at the end of its turn.
@@ -52,6 +54,12 @@ pub enum Rule {
     GroupWaitsInHalf,
     /// The messages of a peer that was removed or moved are not delivered.
     RetiredPeerDeliversNothing,
+    /// A link is lent to an engine only after its waiting messages were taken.
+    LeaseFollowsWaiting,
+    /// A thread reads no more of a link that the core has closed.
+    ClosedLeaseIsNotRead,
+    /// The core takes back a link that an engine leaves unread.
+    UnreadLeaseIsRecalled,
 }
 
 #[cfg(feature = "test-support")]

@@ -28,6 +28,18 @@ impl SendNow for TcpStream {
     }
 }
 
+/// The socket of a leased link, or the simulator's stand-in for one.
+pub(crate) trait ReceiveNow: AsFd + Send + Sync {
+    /// See [`receive_now`].
+    fn receive_now(&self, opener: Option<&mut Opener>, to: &mut [u8]) -> io::Result<usize>;
+}
+
+impl ReceiveNow for TcpStream {
+    fn receive_now(&self, opener: Option<&mut Opener>, to: &mut [u8]) -> io::Result<usize> {
+        receive_now(self, opener, to, false)
+    }
+}
+
 /// Sends without blocking. The connection's core sends any remainder, in order.
 pub(crate) struct StreamSocket {
     /// A duplicate, because the core owns the connection's descriptor.

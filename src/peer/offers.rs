@@ -85,6 +85,14 @@ impl Offers {
         !self.has_panicked[kind as usize].take()
     }
 
+    /// The application has room, so the waiting messages need not wait for their time.
+    pub(super) fn offer_now(self: &Rc<Self>) {
+        for kind in StreamKind::ALL {
+            self.with_delivery(|delivery| delivery.offer_again(kind));
+        }
+        self.peer.waits.recheck();
+    }
+
     /// Every 100 ms: offers the messages of a stream that is read although they wait.
     pub(super) fn tick(self: &Rc<Self>) {
         for kind in StreamKind::ALL {

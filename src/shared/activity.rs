@@ -1,4 +1,4 @@
-//! Waiting for a connection to a peer: `Transport::until_active`, `Transport::until_linked`.
+//! Waiting for a connection to a peer, or for room in its queues.
 
 use std::sync::Arc;
 
@@ -10,12 +10,16 @@ use crate::sync::{Completion, Mutex, Waiter};
 pub(crate) struct Connected {
     pub(crate) active: Awaited,
     pub(crate) links: [Awaited; 2],
+    /// Room in the queue of each stream.
+    pub(crate) room: [Awaited; 2],
 }
 
 impl Connected {
     /// Fails all waits, because the peer was removed.
     pub(crate) fn fail(&self, error: WaitError) {
-        self.links.iter().chain([&self.active]).for_each(|awaited| awaited.complete(Err(error)));
+        for awaited in self.links.iter().chain(&self.room).chain([&self.active]) {
+            awaited.complete(Err(error));
+        }
     }
 }
 

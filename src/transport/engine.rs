@@ -4,15 +4,17 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::Transport;
+use super::{Application, Transport};
 use crate::config::Config;
 use crate::cores::Cores;
-use crate::engine::{Engine, NoRaft, SendError};
-use crate::error::{ConfigError, StartError};
+use crate::engine::{Engine, SendError};
+use crate::error::StartError;
 use crate::event::DropReason;
 use crate::id::MemberId;
+use crate::proto::codec::StreamKind;
 use crate::proto::frame::Frame;
 use crate::raftpb::Priority;
+use crate::shared::peer::PeerShared;
 use crate::shared::send::SendCall;
 
 impl Transport {
@@ -22,12 +24,8 @@ impl Transport {
     /// # Errors
     /// If a setting is invalid, the address cannot be bound, or the cores were stopped.
     pub fn start_engine(config: Config, cores: &Cores, engine: impl Engine) -> Result<Self, StartError> {
-        config.validate()?;
-        if !config.links {
-            let advice = "the messages of an engine travel only on links: leave this on".to_owned();
-            return Err(ConfigError { setting: "links", advice }.into());
-        }
-        Self::start_valid(config, cores, Arc::new(NoRaft), Some(Arc::new(engine)))
+        config.validate_for_engine()?;
+        Self::start_valid(config, cores, Application::Engine(Arc::new(engine)))
     }
 
     /// Sends one message to the [`Engine`] of a peer, from any thread, and never blocks. Messages of one priority to one peer keep
@@ -45,16 +43,32 @@ impl Transport {
         bytes: impl Into<Bytes>,
     ) -> Result<(), SendError> {
         let peer = self.shared.peer(to.into()).ok_or(SendError::UnknownPeer)?;
-        match SendCall::new(&self.shared).send_frame(&peer, Frame::Bytes(priority.into(), bytes.into())) {
-            // An injected fault is silent, as the network that it stands for.
-            Ok(()) | Err(DropReason::Paused | DropReason::Injected) => Ok(()),
-            Err(DropReason::LaneFull(_)) => Err(SendError::Full),
-            Err(DropReason::TooLarge) => Err(SendError::TooLarge),
-            Err(DropReason::Unsupported) if peer.sender(priority.into()).is_link() => {
-                Err(SendError::Unsupported)
-            }
-            Err(DropReason::Unsupported) => Err(SendError::NoLink),
-            Err(_) => Err(SendError::NotConnected),
+        let mut frame = Frame::Bytes(priority.into(), bytes.into());
+        send_result(SendCall::new(&self.shared).send_frame(&peer, &mut frame), &peer, priority.into())
+    }
+
+    /// The engine has room for the messages of this peer that wait at its core.
+    pub(crate) fn offer_again(&self, id: MemberId) {
+        if let Some(peer) = self.shared.peer(id) {
+            peer.run(|peer| peer.offer_again());
         }
+    }
+}
+
+/// What an engine learns of a message that it has sent on this stream.
+#[inline]
+pub(crate) fn send_result(
+    result: Result<(), DropReason>,
+    peer: &PeerShared,
+    kind: StreamKind,
+) -> Result<(), SendError> {
+    match result {
+        // An injected fault is silent, as the network that it stands for.
+        Ok(()) | Err(DropReason::Paused | DropReason::Injected) => Ok(()),
+        Err(DropReason::LaneFull(_)) => Err(SendError::Full),
+        Err(DropReason::TooLarge) => Err(SendError::TooLarge),
+        Err(DropReason::Unsupported) if peer.sender(kind).is_link() => Err(SendError::Unsupported),
+        Err(DropReason::Unsupported) => Err(SendError::NoLink),
+        Err(_) => Err(SendError::NotConnected),
     }
 }

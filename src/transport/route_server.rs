@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::{Arc, mpsc};
 
-use super::{StopOnDrop, Transport};
+use super::{Application, StopOnDrop, Transport};
 use crate::config::Config;
 use crate::cores::Cores;
 use crate::error::StartError;
@@ -45,7 +45,7 @@ impl RouteServer {
         config.validate()?;
         (config.id, config.cluster_id) = (MemberId(0), ClusterId(0));
         let no_raft = Arc::new(mpsc::sync_channel::<Message>(0).0);
-        Ok(Self(Transport::start_valid(config, cores, no_raft, None)?.stop_on_drop()))
+        Ok(Self(Transport::start_valid(config, cores, Application::Raft(no_raft))?.stop_on_drop()))
     }
 
     /// The listen addresses, as for [`Transport::local_addrs`].

@@ -22,6 +22,7 @@ mod get;
 mod groups;
 mod handover;
 mod hostile;
+mod inputs;
 mod lending;
 mod link_retries;
 mod links;

@@ -11,13 +11,14 @@
 //! |---|---|---|---|---|
 //! | 1 | any | the run is not over, but has [`PART_BYTES`] | here | 11 % in `push --entry-size 1024 --entries-per-message 64 --window 128` |
 //! | 2 | any | more than [`FLUSH_BYTES`] wait | here | 10 % in `push` |
-//! | 3 | the peer's core | this is the first batch of its turn | here | 22 % in `rtt` |
-//! | 4 | the peer's core | any other batch | by the core | 2.7 times in `push` |
-//! | 5 | a thread | it encodes appends without a pause | later, or here at [`GATHERED_BYTES`] | 1.8 times in `push --host thread` |
-//! | | | rule 5 rests after the thread has stopped with appends held | | 2.2 times in `push --host thread --window 256` |
-//! | 6 | a thread | its writes would take more than half of its time | by the core | a p50 of 0.75 in `load --host thread --followers 15 --rate 10k` |
-//! | 7 | a thread | it competes for its CPU, and its single messages [share writes](super::sharing) | by the core | 1.6 times in `engine --clients 64` |
-//! | 8 | a thread | any other batch | here | |
+//! | 3 | an engine that reads its links | | when its input has drained, or here after [`ROUND_MAX`] | GAIN in `engine` |
+//! | 4 | the peer's core | this is the first batch of its turn | here | 22 % in `rtt` |
+//! | 5 | the peer's core | any other batch | by the core | 2.7 times in `push` |
+//! | 6 | a thread | it encodes appends without a pause | later, or here at [`GATHERED_BYTES`] | 1.8 times in `push --host thread` |
+//! | | | rule 6 rests after the thread has stopped with appends held | | 2.2 times in `push --host thread --window 256` |
+//! | 7 | a thread | its writes would take more than half of its time | by the core | a p50 of 0.75 in `load --host thread --followers 15 --rate 10k` |
+//! | 8 | a thread | it competes for its CPU, and its single messages [share writes](super::sharing) | by the core | 1.6 times in `engine --clients 64` |
+//! | 9 | a thread | any other batch | here | |
 //!
 //! The core has two ways to write, between which [`Way::of`] chooses. A backlog that its own tasks feed also gets
 //! [direct writes](CATCH_UP_WRITES_MAX).
@@ -31,7 +32,7 @@ use super::writer::FLUSH_BYTES;
 use crate::proto::codec::StreamKind;
 use crate::rules::Rule;
 
-const _: () = assert!(GATHERED_BYTES <= FLUSH_BYTES, "rule 5 never holds what rule 2 would write");
+const _: () = assert!(GATHERED_BYTES <= FLUSH_BYTES, "rule 6 never holds what rule 2 would write");
 
 /// A long run of messages is written in parts of this size. Much more would leave the processor's cache before the
 /// kernel has copied it.
@@ -78,6 +79,9 @@ const FILLED_MIN: u32 = 64;
 /// ring alone a backlog would get a fraction of their rate, and never shrink.
 pub(crate) const CATCH_UP_WRITES_MAX: usize = 8;
 
+/// An engine that always has input still writes its streams and reads its links this often.
+pub(crate) const ROUND_MAX: Duration = Duration::from_micros(500);
+
 /// Who has encoded a run.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Sender {
@@ -85,6 +89,8 @@ pub(crate) enum Sender {
     OwnCore { is_first_of_turn: bool },
     /// Any other thread, also another core. A thread that sends several messages at once has drained its own backlog already.
     Thread { is_single_message: bool },
+    /// An engine that reads its links itself. Only it knows whether more messages follow, so no rule has to guess.
+    Engine { is_drained: bool },
 }
 
 /// Who writes the messages that are encoded.
@@ -96,6 +102,8 @@ pub(crate) enum Write {
     ByCore,
     /// The sender of a later batch, or else the core within [`HELD_MAX`].
     Later,
+    /// The engine, when its input has drained. If it blocks before, the core writes at its next tick, which needs no wake-up.
+    WhenDrained,
 }
 
 /// How a core writes.
@@ -187,6 +195,8 @@ pub(crate) struct WritePolicy {
     direct_batches_next: u32,
     filled: u32,
     sharing: Sharing,
+    /// When an engine encoded the oldest message that waits for its input to drain.
+    deferred_at: Option<Instant>,
 }
 
 impl WritePolicy {
@@ -202,6 +212,7 @@ impl WritePolicy {
             direct_batches_next: DIRECT_BATCHES_MIN,
             filled: 0,
             sharing: Sharing::new(),
+            deferred_at: None,
         }
     }
 
@@ -222,6 +233,16 @@ impl WritePolicy {
     ) -> Write {
         let is_half_buffer = bytes > FLUSH_BYTES && Rule::HalfBufferLeavesAtOnce.holds();
         let is_single_message = match sender {
+            Sender::Engine { is_drained } => {
+                let since = self.deferred_at.take().unwrap_or(now);
+                let is_due =
+                    is_drained || is_half_buffer || now.saturating_duration_since(since) >= ROUND_MAX;
+                if is_due || !Rule::EngineWritesWhenDrained.holds() {
+                    return Write::Here;
+                }
+                self.deferred_at = Some(since);
+                return Write::WhenDrained;
+            }
             Sender::OwnCore { is_first_of_turn } => {
                 let is_first = is_first_of_turn && Rule::FirstOfTurnLeavesAtOnce.holds();
                 let waits = !is_half_buffer && !is_first && Rule::CoreWritesAtEndOfTurn.holds();
@@ -280,6 +301,7 @@ impl WritePolicy {
     /// The core checks at `now` on messages that were held.
     pub(crate) fn handle_notified(&mut self, now: Instant) {
         self.waiting = 0;
+        self.deferred_at = None;
         let is_silent = self.last_batch.is_some_and(|at| now.saturating_duration_since(at) >= STOPPED);
         self.has_stopped |= std::mem::take(&mut self.is_holding) && is_silent;
     }

@@ -3,10 +3,11 @@
 //! ```text
 //!   socket --> Receiver: decode, count, screen --> Recipient
 //!                                                    |-- on the core: Delivery --> faults --> the application, or a waiting list
-//!                                                    '-- on the application's thread: `peer/lease.rs`
+//!                                                    '-- on the application's thread: Lease
 //! ```
 
 mod delivery;
+pub(crate) mod lease;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

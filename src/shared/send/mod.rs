@@ -55,6 +55,10 @@ pub(crate) struct SendCall<'a> {
     transport: &'a Arc<TransportShared>,
     current_core: Option<Rc<Core>>,
     moment: Moment,
+    /// Set if the caller is an engine that reads its links itself.
+    engine: Option<Sender>,
+    /// The caller waits for room and sends again, so a full queue drops nothing.
+    retries: bool,
     sent: Sent,
     last_drop: Option<DropReason>,
     /// The batch has messages for several peers.
@@ -77,6 +81,8 @@ impl<'a> SendCall<'a> {
             transport,
             current_core,
             moment,
+            engine: None,
+            retries: false,
             sent: Sent::default(),
             last_drop: None,
             is_fan_out: false,
@@ -84,10 +90,39 @@ impl<'a> SendCall<'a> {
         }
     }
 
+    /// A call whose messages wait for [`SendCall::flush`].
+    pub(crate) fn of_engine(transport: &'a Arc<TransportShared>) -> Self {
+        let mut call = Self::new(transport);
+        call.engine = Some(Sender::Engine { is_drained: false });
+        call
+    }
+
+    pub(crate) const fn that_retries(mut self) -> Self {
+        self.retries = true;
+        self
+    }
+
+    /// Writes what an engine has sent to these streams.
+    pub(crate) fn flush(mut self, streams: &[(Arc<PeerShared>, StreamKind)]) {
+        self.engine = Some(Sender::Engine { is_drained: true });
+        for (peer, kind) in streams {
+            peer.sender(*kind).mark_flushed();
+            let mut guards = SendGuards::default();
+            guards.senders[*kind as usize] = Some(self.begin_run(peer, *kind));
+            self.finish_run(peer, guards);
+            // The write has taken time, which the statistics of the next one count.
+            self.moment.now = clock::now();
+        }
+    }
+
     /// Sends a request, a response or the bytes of an engine, or returns why that was dropped.
-    pub(crate) fn send_frame(mut self, peer: &Arc<PeerShared>, mut frame: Frame) -> Result<(), DropReason> {
+    pub(crate) fn send_frame(
+        mut self,
+        peer: &Arc<PeerShared>,
+        frame: impl Outgoing,
+    ) -> Result<(), DropReason> {
         let mut guards = SendGuards::default();
-        self.push_through_faults(peer, &mut guards, &mut frame);
+        self.push_through_faults(peer, &mut guards, frame);
         self.finish_run(peer, guards);
         self.last_drop.map_or(Ok(()), Err)
     }
@@ -232,6 +267,7 @@ impl<'a> SendCall<'a> {
                 self.sent.accepted += 1;
                 self.count_drop(peer, reason, dropped);
             }
+            Err(reason @ DropReason::LaneFull(_)) if self.retries => self.last_drop = Some(reason),
             Err(reason) => self.drop_message(peer, reason, dropped),
         }
     }
@@ -256,9 +292,12 @@ impl<'a> SendCall<'a> {
         }
         for (kind, guard) in StreamKind::ALL.into_iter().zip(guards.senders) {
             let Some(guard) = guard else { continue };
-            let sender = match self.core_of(peer) {
-                Some(core) => Sender::OwnCore { is_first_of_turn: core.begin_batch() },
-                None => Sender::Thread { is_single_message: self.sent.accepted == 1 && !self.is_fan_out },
+            let sender = match (self.engine, self.core_of(peer)) {
+                (Some(engine), _) => engine,
+                (None, Some(core)) => Sender::OwnCore { is_first_of_turn: core.begin_batch() },
+                (None, None) => {
+                    Sender::Thread { is_single_message: self.sent.accepted == 1 && !self.is_fan_out }
+                }
             };
             match guard.finish(sender) {
                 Remaining::Nothing => {}

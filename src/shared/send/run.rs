@@ -86,3 +86,15 @@ impl Outgoing for &mut Frame {
         std::mem::replace(self, Frame::Bytes(StreamKind::Message, Bytes::new()))
     }
 }
+
+/// The caller keeps the frame, to send it again if it is refused.
+impl Outgoing for &Frame {
+    #[inline]
+    fn view(&self) -> FrameRef<'_> {
+        Frame::view(self)
+    }
+
+    fn into_frame(self) -> Frame {
+        self.clone()
+    }
+}

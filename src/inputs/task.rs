@@ -1,0 +1,218 @@
+//! How a task on tokio waits for its input: the runtime watches its links, and a second task flushes.
+//!
+//! A task's input has drained when the task yields, whatever it awaits. The first message of a burst wakes the flusher, which tokio
+//! runs next on the same worker.
+
+use std::fmt;
+use std::future::poll_fn;
+use std::io;
+use std::task::{Context, Poll, Waker};
+use std::time::Instant;
+
+use tokio::io::Interest;
+use tokio::io::unix::AsyncFd;
+use tokio::task::{self, AbortHandle};
+
+use super::intake::Intake;
+use super::peers::Flusher;
+use super::{Input, InputSender, Peers};
+use crate::config::Config;
+use crate::error::StartError;
+use crate::proto::stream::policy::ROUND_MAX;
+use crate::requests::LinkReader;
+
+/// All input of an engine that runs as a task on tokio: [`Inputs`](crate::Inputs) for async code.
+///
+/// The task reads its connections inside [`TokioInputs::receive`]. What any task sends with [`Peers`] is written when that task has
+/// yielded. The engine may await other things for any time: nothing is lost, and no connection closes. Dropping this stops the
+/// transport.
+///
+/// ```no_run
+/// use std::time::Duration;
+/// use raftring::{Config, Input, Listen, Priority, TokioInputs};
+///
+/// # async fn run() -> Result<(), Box<dyn std::error::Error>> {
+/// let mut config = Config::new(1, 0x1000);
+/// config.listen = Listen::Address("10.0.0.1:2380".parse()?);
+/// let (peers, mut inputs) = TokioInputs::<Vec<u8>>::start(config).await?;
+/// peers.transport().add_peer(2, ["http://10.0.0.2:2380"])?;
+/// let mut ticks = tokio::time::interval(Duration::from_millis(100));
+/// loop {
+///     tokio::select! {
+///         _ = ticks.tick() => {}
+///         input = inputs.receive() => match input {
+///             Input::Message { from, bytes, .. } => println!("{from} has sent {bytes:?}"),
+///             Input::Local(write) => _ = peers.try_send(2, Priority::Bulk, write),
+///             Input::Stopped => return Ok(()),
+///             _ => {}
+///         },
+///     }
+/// }
+/// # }
+/// ```
+pub struct TokioInputs<T = ()> {
+    intake: Intake<T>,
+    links: Vec<Link>,
+    flusher: AbortHandle,
+    /// When the task last yielded here.
+    round_began: Instant,
+}
+
+struct Link {
+    reader: AsyncFd<LinkReader>,
+    /// The core may have received messages that it has not decoded, so a new link is read without an event.
+    is_new: bool,
+}
+
+impl<T: Send + 'static> TokioInputs<T> {
+    /// Starts a transport, with one I/O thread for dials and heartbeats. It is listening when this returns.
+    ///
+    /// # Errors
+    /// If a setting is invalid, the address cannot be bound, or the system refuses a resource.
+    ///
+    /// # Panics
+    /// Outside of a tokio runtime. [`TokioInputs::receive`] panics if the runtime lacks `enable_io`.
+    pub async fn start(config: Config) -> Result<(Peers, Self), StartError> {
+        let started = task::spawn_blocking(|| Intake::start(config)).await;
+        let intake = started.map_err(|error| StartError::System(io::Error::other(error)))??;
+        let peers = intake.peers.clone();
+        let flusher = task::spawn(flush(peers.clone())).abort_handle();
+        Ok((peers, Self { intake, links: Vec::new(), flusher, round_began: Instant::now() }))
+    }
+}
+
+/// The task that writes what the others have sent.
+async fn flush(peers: Peers) {
+    loop {
+        let mut has_slept = false;
+        poll_fn(|cx| {
+            if std::mem::replace(&mut has_slept, true) {
+                return Poll::Ready(());
+            }
+            peers.flush_and_leave_to(Flusher::Task(cx.waker().clone()));
+            Poll::Pending
+        })
+        .await;
+        // The other tasks that are ready may have more input for the engine.
+        if EXPERIMENT.is_multiple_of(2) {
+            task::yield_now().await;
+        }
+    }
+}
+
+static EXPERIMENT: std::sync::LazyLock<u32> =
+    std::sync::LazyLock::new(|| std::env::var("RR").map_or(0, |it| it.parse().unwrap_or(0)));
+
+impl<T> TokioInputs<T> {
+    /// A handle by which other tasks and threads add input.
+    #[must_use]
+    pub fn sender(&self) -> InputSender<T> {
+        self.intake.sender()
+    }
+
+    /// Waits for the next input.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, as by `select!`, no input is lost.
+    pub async fn receive(&mut self) -> Input<T> {
+        if let Some(input) = self.intake.next() {
+            return input;
+        }
+        // An engine that always has input must let the runtime flush, and look at the sockets.
+        if self.round_began.elapsed() >= ROUND_MAX {
+            self.round_began = Instant::now();
+            task::yield_now().await;
+        }
+        let mut wait = Wait { inputs: self, has_begun: false };
+        poll_fn(move |cx| wait.poll(cx)).await
+    }
+
+    /// Returns an input that has arrived, for an engine that collects a batch. It neither waits nor flushes.
+    pub fn try_receive(&mut self) -> Option<Input<T>> {
+        if !self.intake.has_ready() {
+            self.read(&mut Context::from_waker(Waker::noop()));
+        }
+        self.intake.next()
+    }
+
+    /// Takes the mail, and reads each readable link once. Returns false if all links will wake the task.
+    fn read(&mut self, cx: &mut Context<'_>) -> bool {
+        let Self { intake, links, .. } = self;
+        intake.take_mail(|link| {
+            // If the runtime refuses the link, it is dropped, and its core reads it.
+            #[allow(
+                deprecated,
+                reason = "its successor needs a newer tokio, and a link keeps its descriptor"
+            )]
+            if let Ok(reader) = AsyncFd::with_interest(link, Interest::READABLE) {
+                links.push(Link { reader, is_new: true });
+            }
+        });
+        let mut has_read = false;
+        links.retain_mut(|link| {
+            let read = link.read(intake, cx);
+            has_read |= matches!(read, Poll::Ready(Ok(())));
+            !matches!(read, Poll::Ready(Err(_)))
+        });
+        has_read
+    }
+}
+
+impl Link {
+    fn read<T>(&mut self, intake: &mut Intake<T>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if self.is_new {
+            // With TLS the messages may also be in the session, so this goes on until nothing is left.
+            self.is_new = intake.read(self.reader.get_mut())?;
+            return Poll::Ready(Ok(()));
+        }
+        let mut ready = std::task::ready!(self.reader.poll_read_ready_mut(cx))?;
+        if !intake.read(ready.get_inner_mut())? {
+            ready.clear_ready();
+        }
+        Poll::Ready(Ok(()))
+    }
+}
+
+/// One wait for input. Its drop tells the transport that the engine is busy.
+struct Wait<'a, T> {
+    inputs: &'a mut TokioInputs<T>,
+    has_begun: bool,
+}
+
+impl<T> Wait<'_, T> {
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Input<T>> {
+        if std::mem::take(&mut self.has_begun) {
+            self.inputs.round_began = Instant::now();
+        }
+        loop {
+            let has_read = self.inputs.read(cx);
+            if let Some(input) = self.inputs.intake.next() {
+                return Poll::Ready(input);
+            }
+            if !has_read && self.inputs.intake.begin_wait(cx.waker()) {
+                self.has_begun = true;
+                return Poll::Pending;
+            }
+        }
+    }
+}
+
+impl<T> Drop for Wait<'_, T> {
+    fn drop(&mut self) {
+        if self.has_begun {
+            self.inputs.intake.end_wait();
+        }
+    }
+}
+
+impl<T> Drop for TokioInputs<T> {
+    fn drop(&mut self) {
+        self.flusher.abort();
+    }
+}
+
+impl<T> fmt::Debug for TokioInputs<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("TokioInputs").field(self.intake.peers.transport()).finish()
+    }
+}

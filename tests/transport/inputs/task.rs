@@ -1,0 +1,120 @@
+use std::time::Duration;
+
+use raftring::{
+    Bytes, Config, DropReason, Input, Peers, Priority, Refused, SendError, StreamKind, TokioInputs,
+};
+use raftring_testkit::PATIENCE;
+use tokio::time::timeout;
+
+use super::{config, connect, number_of, numbered};
+use crate::common::peer_stats;
+
+type Node = (Peers, TokioInputs);
+
+async fn pair(scheme: &str, adjust: impl Fn(&mut Config)) -> [Node; 2] {
+    let [mut one, mut two] = [1, 2].map(config);
+    adjust(&mut one);
+    adjust(&mut two);
+    let one = TokioInputs::start(one).await.expect("it starts");
+    let two = TokioInputs::start(two).await.expect("it starts");
+    connect(scheme, &one.0, &two.0);
+    let mut nodes = [one, two];
+    for (_, inputs) in &mut nodes {
+        for _ in 0..2 {
+            assert!(matches!(receive(inputs).await, Input::Connected { .. }));
+        }
+    }
+    nodes
+}
+
+async fn receive(inputs: &mut TokioInputs) -> Input<()> {
+    timeout(PATIENCE, inputs.receive()).await.expect("an input")
+}
+
+async fn message(inputs: &mut TokioInputs) -> Bytes {
+    match receive(inputs).await {
+        Input::Message { bytes, .. } => bytes,
+        other => panic!("{other:?}"),
+    }
+}
+
+async fn echo((peers, mut inputs): Node) {
+    loop {
+        match inputs.receive().await {
+            Input::Message { from, priority, bytes } => peers.try_send(from, priority, bytes).expect("room"),
+            Input::Request { body, responder, .. } => responder.respond(body),
+            Input::Stopped => return,
+            _ => {}
+        }
+    }
+}
+
+async fn assert_echoes([(peers, mut inputs), two]: [Node; 2]) {
+    let transport = two.0.transport().clone();
+    let echo = tokio::spawn(echo(two));
+    for number in 0..300 {
+        let size = if number % 100 == 0 { 1 << 20 } else { 8 + number as usize };
+        peers.try_send(2, Priority::Bulk, numbered(number, size)).expect("there is room");
+        assert_eq!(message(&mut inputs).await, numbered(number, size));
+        if number % 10 == 0 {
+            let response = peers.transport().request(2, StreamKind::Msgapp, "request", PATIENCE);
+            assert_eq!(response.expect("a link").await.expect("a response"), "request");
+        }
+    }
+    transport.stop().await;
+    echo.await.expect("it ends with the transport");
+}
+
+#[tokio::test]
+async fn messages_and_requests_go_there_and_back() {
+    assert_echoes(pair("http", |_| ()).await).await;
+}
+
+#[cfg(feature = "rustls")]
+#[tokio::test]
+async fn the_same_works_with_tls() {
+    assert_echoes(pair("https", crate::common::tls::secure).await).await;
+}
+
+#[tokio::test]
+async fn a_send_waits_for_room_and_a_cancelled_receive_loses_nothing() {
+    const MESSAGES: u64 = 20_000;
+    let [(peers, _inputs), (_, mut inputs)] = pair("http", |config| config.lane_messages_max = 16).await;
+    let transport = peers.transport().clone();
+    let sender = tokio::spawn(async move {
+        for number in 0..MESSAGES {
+            peers.send(2, Priority::Bulk, numbered(number, 2 << 10)).await.expect("it is connected");
+        }
+    });
+    let mut next = 0;
+    while next < MESSAGES {
+        tokio::select! {
+            input = inputs.receive() => {
+                assert!(matches!(&input, Input::Message { bytes, .. } if number_of(bytes) == next), "{input:?}");
+                next += 1;
+            }
+            () = tokio::task::yield_now() => {}
+        }
+    }
+    sender.await.expect("no panic");
+    let full = DropReason::LaneFull(Refused::Messages);
+    assert_eq!(peer_stats(&transport, 2).dropped(full), 0, "a message that waits is not dropped");
+}
+
+#[tokio::test]
+async fn a_send_that_waits_ends_with_its_peer() {
+    let [(peers, _inputs), _blocked] = pair("http", |config| config.lane_messages_max = 16).await;
+    let transport = peers.transport().clone();
+    let bytes = Bytes::from(vec![0; 1 << 20]);
+    let mut sender = tokio::spawn(async move {
+        loop {
+            if let Err(error) = peers.send(2, Priority::Bulk, bytes.clone()).await {
+                return error;
+            }
+        }
+    });
+    assert!(timeout(Duration::from_millis(50), &mut sender).await.is_err(), "it has no reason to end");
+    transport.remove_peer(2);
+    let error = timeout(PATIENCE, sender).await.expect("it is woken").expect("no panic");
+    assert!(matches!(error, SendError::UnknownPeer | SendError::NotConnected), "{error}");
+}
