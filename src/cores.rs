@@ -344,6 +344,17 @@ impl Cores {
         self.inner.stopped.load(Ordering::Acquire)
     }
 
+    /// One core without a thread, whose turns the simulator runs.
+    #[cfg(feature = "test-support")]
+    pub(crate) fn simulated() -> Result<Self, StartError> {
+        let config = CoresConfig { cpus: Vec::new(), ..CoresConfig::default() };
+        let mut cores = Self::start_with(&config, Driver::Epoll, 0, None)?;
+        let budget = Arc::new(QueueBudget::new(config.queued_bytes_max));
+        let core = CoreShared::new(0, Driver::Epoll, Arc::default(), budget).map_err(StartError::System)?;
+        Arc::get_mut(&mut cores.inner).expect("it is not shared yet").cores.push(Arc::new(core));
+        Ok(cores)
+    }
+
     pub(crate) fn all(&self) -> &[Arc<CoreShared>] {
         &self.inner.cores
     }

@@ -47,6 +47,7 @@ pub(crate) struct Network<'a> {
 }
 
 /// What other tasks may do with a connection: shut it down (rule N3), and inspect received data.
+#[derive(Default)]
 pub(crate) struct SocketHandle {
     descriptor: Descriptor,
     is_shut_down: Cell<bool>,

@@ -7,6 +7,7 @@ use std::time::Instant;
 
 use super::context::PeerContext;
 use crate::proto::codec::StreamKind;
+use crate::runtime::clock;
 use crate::shared::receive::Delivery;
 
 pub(super) struct Offers {
@@ -48,11 +49,11 @@ impl Offers {
         let core = &peer.transport.core;
         // The core's clock advances only between its turns, and a wait for a time that has passed does not yield.
         let next =
-            || self.delivery.borrow_mut().lists.next_offer(Instant::now()).filter(|_| !peer.is_stopping());
+            || self.delivery.borrow_mut().lists.next_offer(clock::now()).filter(|_| !peer.is_stopping());
         while let Some(at) = next() {
             peer.waits.unless(|| next() != Some(at), core.sleep_until(at)).await;
             for kind in StreamKind::ALL {
-                let is_due = self.held_until(kind).is_some_and(|at| at <= Instant::now());
+                let is_due = self.held_until(kind).is_some_and(|at| at <= clock::now());
                 if is_due && core.guard(|| self.delivery.borrow_mut().offer_again(kind)).is_none() {
                     self.has_panicked[kind as usize].set(true);
                 }
@@ -66,7 +67,7 @@ impl Offers {
 
     fn held_until(&self, kind: StreamKind) -> Option<Instant> {
         let lists = &mut self.delivery.borrow_mut().lists;
-        if lists.is_flowing(kind) { None } else { lists.held_until(kind, Instant::now()) }
+        if lists.is_flowing(kind) { None } else { lists.held_until(kind, clock::now()) }
     }
 
     /// True while this stream must not be read. A paused peer's messages are read, to be rejected.

@@ -8,6 +8,8 @@ use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 use std::time::Instant;
 
+use super::clock;
+
 /// Timers, checked once per turn. The next deadline ends the core's sleep.
 #[derive(Debug, Default)]
 pub(crate) struct Timers {
@@ -47,7 +49,7 @@ impl Future for Sleep {
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
         // Check the clock, because the task may have been woken for another reason.
-        if Instant::now() >= self.key.0 {
+        if clock::now() >= self.key.0 {
             return Poll::Ready(());
         }
         self.timers.sleepers.borrow_mut().insert(self.key, cx.waker().clone());

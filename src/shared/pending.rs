@@ -56,6 +56,12 @@ impl Pending {
         Ok((number, Response::new(slot)))
     }
 
+    /// Numbers the requests from 1, so that a simulation can be repeated.
+    #[cfg(feature = "test-support")]
+    pub(crate) fn restart_numbers(&self) {
+        self.0.lock().next = 0;
+    }
+
     /// Completes one request; later responses to it are ignored.
     pub(crate) fn complete(&self, number: u64, result: Result<Bytes, RequestError>) {
         let request = self.0.lock().requests.remove(&number);

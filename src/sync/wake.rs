@@ -59,6 +59,11 @@ impl Doorbell {
         }
     }
 
+    #[cfg(all(feature = "io", feature = "test-support"))]
+    pub(crate) fn is_asleep(&self) -> bool {
+        self.is_asleep.load(Ordering::Relaxed)
+    }
+
     /// How many calls woke a sleeping core, and how many found it awake.
     pub(crate) fn counters(&self) -> (u64, u64) {
         (self.rung.load(Ordering::Relaxed), self.suppressed.load(Ordering::Relaxed))
@@ -86,6 +91,11 @@ impl WakeTimer {
             *fires_at = Some(time);
             self.timer.signal_after(time.saturating_duration_since(Instant::now()));
         }
+    }
+
+    #[cfg(all(feature = "io", feature = "test-support"))]
+    pub(crate) fn fires_at(&self) -> Option<Instant> {
+        *self.fires_at.lock()
     }
 
     /// The timer has fired. The core must check its mailbox after this call, because a thread that found the timer set

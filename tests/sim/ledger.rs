@@ -1,60 +1,252 @@
-//! All messages sent and their outcomes.
+//! All messages that were sent, what became of them, and the checks of that.
 
-use raftring::raftpb::Message;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, HashMap};
+use std::ops::Range;
 
-use super::conn::ConnId;
-use super::stamp::Stamp;
+use raftring::raftpb::{Message, MessageType};
+use raftring::{DropReason, Priority, RejectReason};
 
-#[derive(Debug)]
-pub(super) struct Sent {
-    pub(super) message: Message,
-    pub(super) stamp: Stamp,
-    pub(super) from: usize,
-    pub(super) to: usize,
-    pub(super) fate: Fate,
-    pub(super) delivered: bool,
-    /// Sent after the last fault: must arrive.
-    pub(super) fresh: bool,
+use crate::chance::count;
+use crate::load::{Log, Topic, is_same, make, number_of};
+use crate::wire::{End, network};
+
+/// The sender and the receiver.
+pub(crate) type Pair = [usize; 2];
+
+thread_local! {
+    static LEDGER: RefCell<Ledger> = RefCell::default();
 }
 
-/// The state of a message as reported to its sender.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) enum Fate {
-    /// Its stream was down. The pipeline would post it, but is not simulated.
-    WithoutStream,
-    /// Its queue was full.
-    LaneFull,
-    /// In a queue.
-    Queued,
-    /// In a queue whose connection broke.
-    LostInLane,
-    /// Encoded for this connection.
-    Encoded(ConnId),
-    /// Encoded, and returned by `detach` as not written.
-    Reported(ConnId),
+pub(crate) fn ledger<T>(work: impl FnOnce(&mut Ledger) -> T) -> T {
+    LEDGER.with_borrow_mut(work)
 }
 
-#[derive(Debug, Default)]
-pub(super) struct Ledger {
-    pub(super) sent: Vec<Sent>,
+#[derive(Default)]
+pub(crate) struct Ledger {
+    /// By number.
+    messages: Vec<Sent>,
+    pub(crate) runs: Vec<Run>,
+    /// The numbers of the messages that the applications have taken, in that order.
+    deliveries: Vec<usize>,
+    pub(crate) drops: Vec<(Pair, DropReason, usize)>,
+    pub(crate) rejections: Vec<(Pair, RejectReason, usize)>,
+    /// The reports to engines that no accepted message has followed yet.
+    losses: Vec<(Pair, Priority)>,
+    logs: HashMap<(Pair, Topic), Log>,
+    /// A core has caught a panic, which may be a failed check.
+    pub(crate) has_panicked: bool,
+}
+
+struct Sent {
+    message: Message,
+    run: usize,
+    is_delivered: bool,
+}
+
+/// The messages of one call to one peer.
+pub(crate) struct Run {
+    pair: Pair,
+    topic: Topic,
+    numbers: Range<usize>,
+    /// How many of them a stream has accepted, and for which connection.
+    accepted: usize,
+    end: Option<End>,
+    /// These are the first that were accepted after the report of a loss.
+    follows_report: bool,
 }
 
 impl Ledger {
-    /// Returns true if the decoded message equals the sent one. The codec omits unset fields and adds implied
-    /// ones, so values are compared and not their presence.
-    pub(super) fn is_same(sent: &Message, got: &Message) -> bool {
-        let scalars = |m: &Message| {
-            let head = (m.type_number(), m.from(), m.to(), m.term(), m.log_term(), m.index());
-            (head, m.commit(), m.reject(), m.reject_hint(), m.vote(), m.responses.len())
+    /// Makes the messages of a new run, and returns them with its number.
+    pub(crate) fn begin_run(
+        &mut self,
+        pair: Pair,
+        topic: Topic,
+        count: usize,
+        bytes: usize,
+    ) -> (usize, Vec<Message>) {
+        let run = self.runs.len();
+        let numbers = self.messages.len()..self.messages.len() + count;
+        let log = self.logs.entry((pair, topic)).or_default();
+        let irregular = network(|network| network.plan.irregular);
+        let messages =
+            Vec::from_iter(numbers.clone().map(|number| make(number, pair, topic, bytes, log, irregular)));
+        self.messages.extend(messages.iter().map(|message| Sent {
+            message: message.clone(),
+            run,
+            is_delivered: false,
+        }));
+        self.runs.push(Run { pair, topic, numbers, accepted: 0, end: None, follows_report: false });
+        (run, messages)
+    }
+
+    pub(crate) fn accept(&mut self, run: usize, accepted: usize, end: End) {
+        let run = &mut self.runs[run];
+        run.accepted = accepted;
+        run.end = Some(end);
+        let reports = self
+            .losses
+            .extract_if(.., |(pair, priority)| (*pair, Topic::Bytes(*priority)) == (run.pair, run.topic));
+        run.follows_report = reports.count() > 0;
+    }
+
+    pub(crate) fn report_loss(&mut self, pair: Pair, priority: Priority) {
+        self.losses.push((pair, priority));
+    }
+
+    /// A message arrives whole, once, and where it was sent to. The handler of a request does not learn its topic.
+    pub(crate) fn deliver(&mut self, pair: Pair, topic: Option<Topic>, message: &Message) {
+        let number = number_of(message);
+        let is_it = |sent: &&mut Sent| {
+            let run = &self.runs[sent.run];
+            run.pair == pair
+                && topic.is_none_or(|topic| topic == run.topic)
+                && is_same(&sent.message, message)
         };
-        let entries = sent.entries.iter().zip(&got.entries);
-        let mut inner = sent.responses.iter().zip(&got.responses);
-        scalars(sent) == scalars(got)
-            && sent.context() == got.context()
-            && sent.entries.len() == got.entries.len()
-            && inner.all(|(sent, got)| Self::is_same(sent, got))
-            && entries.into_iter().all(|(a, b)| {
-                (a.r#type(), a.term(), a.index(), a.data()) == (b.r#type(), b.term(), b.index(), b.data())
-            })
+        let Some(sent) = self.messages.get_mut(number).filter(is_it) else {
+            let has_corrupt = network(|network| {
+                network
+                    .connections
+                    .iter()
+                    .any(|it| it.is_corrupt && pair.iter().all(|member| it.members.contains(member)))
+            });
+            assert!(has_corrupt, "{pair:?}: this was not sent: {message:?}");
+            return count("garbled messages", 1);
+        };
+        assert!(!sent.is_delivered, "{pair:?}: message {number} arrives twice");
+        sent.is_delivered = true;
+        self.deliveries.push(number);
+    }
+
+    /// The numbers of the delivered messages of one topic.
+    pub(crate) fn delivered(&self, topic: Topic) -> Vec<usize> {
+        self.deliveries.iter().copied().filter(|number| self.run_of(*number).topic == topic).collect()
+    }
+
+    pub(crate) fn dropped(&self, concerns: impl Fn(Pair, DropReason) -> bool) -> usize {
+        self.drops.iter().filter(|(pair, reason, _)| concerns(*pair, *reason)).map(|(.., count)| count).sum()
+    }
+
+    pub(crate) fn rejected(&self, concerns: impl Fn(Pair, RejectReason) -> bool) -> usize {
+        self.rejections
+            .iter()
+            .filter(|(pair, reason, _)| concerns(*pair, *reason))
+            .map(|(.., count)| count)
+            .sum()
+    }
+
+    fn run_of(&self, number: usize) -> &Run {
+        &self.runs[self.messages[number].run]
+    }
+
+    fn count_delivered(&self, numbers: Range<usize>) -> usize {
+        self.messages[numbers].iter().filter(|sent| sent.is_delivered).count()
+    }
+
+    pub(crate) fn is_complete(&self, run: &Run) -> bool {
+        self.count_delivered(run.numbers.clone()) == run.numbers.len()
+    }
+
+    /// Call this when nothing is on its way any more.
+    pub(crate) fn check(&self) {
+        for number in &self.deliveries {
+            let what = match self.run_of(*number).topic {
+                Topic::Raft(_) => "delivered to Raft",
+                Topic::Group(..) => "delivered to groups",
+                Topic::Bytes(_) => "delivered to engines",
+                Topic::Request(_) => "delivered requests",
+            };
+            count(what, 1);
+        }
+        count("dropped by full queues", self.dropped(|_, reason| matches!(reason, DropReason::LaneFull(_))));
+        count("dropped with their connection", self.dropped(|_, reason| reason == DropReason::StreamLost));
+        count("merged heartbeats", self.dropped(|_, reason| reason == DropReason::Superseded));
+        count("dropped by full waiting lists", self.rejected(|_, reason| reason == RejectReason::HostFull));
+        self.check_order();
+        self.check_engines();
+        for pair in (0..3).flat_map(|from| (0..3).map(move |to| [from, to])) {
+            self.check_losses(pair);
+        }
+    }
+
+    /// Each topic keeps its order. Acks, and appends with a fallback, can change streams, and keep it only on each connection.
+    fn check_order(&self) {
+        let post_fallback = network(|network| network.plan.post_fallback);
+        let mut latest = HashMap::new();
+        for number in &self.deliveries {
+            let Run { pair, topic, end, .. } = *self.run_of(*number);
+            let changes_streams = topic == Topic::Raft(MessageType::MsgAppResp)
+                || topic == Topic::Raft(MessageType::MsgApp) && post_fallback;
+            let before = latest.insert((pair, topic, end.filter(|_| changes_streams)), number);
+            assert!(before < Some(number), "{pair:?}, {topic:?}: message {number} arrives after {before:?}");
+        }
+    }
+
+    /// The first message of an engine after a gap is the first that its sender has accepted after a report.
+    fn check_engines(&self) {
+        let mut is_in_gap = HashMap::new();
+        for run in self.runs.iter().filter(|run| matches!(run.topic, Topic::Bytes(_)) && run.accepted > 0) {
+            let is_delivered = self.is_complete(run);
+            if is_in_gap.insert((run.pair, run.topic), !is_delivered) == Some(true) && is_delivered {
+                assert!(run.follows_report, "{:?}: no report for the gap before {:?}", run.pair, run.numbers);
+                count("reported gaps", 1);
+            }
+        }
+    }
+
+    /// Each connection delivers a prefix of what was accepted for it, and all of that if it is still open. Each message that is
+    /// missing otherwise was reported, unless the network or an exit may have lost it.
+    fn check_losses(&self, pair: Pair) {
+        let mut by_end: BTreeMap<End, Vec<&Run>> = BTreeMap::new();
+        let mut refused = 0;
+        for run in self.runs.iter().filter(|run| run.pair == pair) {
+            if !matches!(run.topic, Topic::Request(_)) {
+                refused += run.numbers.len() - run.accepted;
+            }
+            if let Some(end) = run.end.filter(|end| !end.with(|connection| connection.is_corrupt)) {
+                by_end.entry(end).or_default().push(run);
+            }
+        }
+        let mut gaps = 0;
+        let mut unwritten = 0;
+        for (end, runs) in by_end {
+            let is_open = !end.is_cut();
+            let prefix_end = if is_open { usize::MAX } else { self.end_of_delivered(&runs) };
+            let in_prefix = self.count_missing(&runs, prefix_end);
+            gaps += in_prefix;
+            if end.with_pipe(|pipe| pipe.unacked == 0 && pipe.is_decoded && !pipe.is_abandoned) {
+                unwritten += self.count_missing(&runs, usize::MAX).saturating_sub(in_prefix);
+            }
+        }
+        let dropped =
+            |concerns: fn(DropReason) -> bool| self.dropped(|of, reason| of == pair && concerns(reason));
+        let skipped = self.rejected(|of, _| of == pair) + dropped(|reason| reason == DropReason::Superseded);
+        assert!(gaps <= skipped, "{pair:?}: {gaps} messages are skipped, and {skipped} reported");
+        let lost = skipped + dropped(|reason| matches!(reason, DropReason::StreamLost | DropReason::Stopped));
+        assert!(
+            gaps + unwritten <= lost,
+            "{pair:?}: {} messages are lost, and {lost} reported",
+            gaps + unwritten
+        );
+        let reported = dropped(|reason| reason != DropReason::StreamLost);
+        assert!(refused <= reported, "{pair:?}: {refused} messages are refused, and {reported} reported");
+    }
+
+    /// The number after the last delivered message. A heartbeat does not count, because it may have been merged into an earlier one.
+    fn end_of_delivered(&self, runs: &[&Run]) -> usize {
+        let others = runs.iter().filter(|run| run.topic != Topic::Raft(MessageType::MsgHeartbeat));
+        let last =
+            others.flat_map(|run| run.numbers.clone()).rfind(|number| self.messages[*number].is_delivered);
+        last.map_or(0, |last| last + 1)
+    }
+
+    /// At least so many accepted messages before this number were not delivered. It is not known which ones of a run were refused.
+    fn count_missing(&self, runs: &[&Run], before: usize) -> usize {
+        let missing = |run: &&Run| {
+            let numbers = run.numbers.start..before.clamp(run.numbers.start, run.numbers.end);
+            let refused = run.numbers.len() - run.accepted;
+            numbers.len().saturating_sub(refused + self.count_delivered(numbers))
+        };
+        runs.iter().map(missing).sum()
     }
 }

@@ -1,96 +1,132 @@
-//! The load: consecutive, skipping and repeated appends, and all other messages.
+//! The messages that the applications send. Each one is a [`Message`] here, whatever kind carries it, and names its place in the
+//! ledger in `commit`, because some frames have no other field.
 
+use std::sync::LazyLock;
+
+use bytes::Bytes;
 use raftring::raftpb::{Entry, Message, MessageType};
-use rand::Rng;
-use rand::rngs::SmallRng;
+use raftring::{MemberId, Priority, StreamKind};
 
-use super::plan::Plan;
-use super::stamp::Stamp;
+use crate::chance::{chance, one_of, random};
+use crate::host::IDS;
 
-/// What one application sends to one other.
-#[derive(Debug)]
-pub(super) struct Application {
-    pub(super) from: u64,
-    pub(super) to: u64,
-    pub(super) epoch: u32,
-    term: u64,
-    /// Index of the last entry appended.
-    last: u64,
-    /// Messages so far of each class: appends, everything else.
-    seqs: [u64; 2],
+pub(crate) const GROUPS: [u64; 3] = [1, 2, 3];
+
+/// The numbers of messages are multiplied by this prime, so that no flipped bit turns one into another.
+const SPACING: u64 = 1_021;
+
+/// Data in which a shifted slice never matches by chance.
+static FILLER: LazyLock<Bytes> = LazyLock::new(|| {
+    let words = (0..1_u64 << 18).map(|number| number.wrapping_mul(0x9e37_79b9_7f4a_7c15).to_le_bytes());
+    Vec::from_iter(words).concat().into()
+});
+
+/// The messages that keep their order between two members.
+#[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
+pub(crate) enum Topic {
+    Raft(MessageType),
+    Group(u64, MessageType),
+    Bytes(Priority),
+    Request(StreamKind),
 }
 
-impl Application {
-    pub(super) const fn new(from: u64, to: u64, epoch: u32) -> Self {
-        Self { from, to, epoch, term: 1, last: 0, seqs: [0; 2] }
-    }
+/// The end of the log that one sender has appended to one receiver.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Log {
+    term: u64,
+    last: u64,
+}
 
-    pub(super) fn next(&mut self, plan: &Plan, rng: &mut SmallRng) -> (Message, Stamp) {
-        let class = u32::from(rng.random_bool(0.4));
-        self.seqs[class as usize] += 1;
-        let stamp = Stamp { epoch: self.epoch, class, seq: self.seqs[class as usize] };
-        let message = if class == 0 { self.append(stamp, plan, rng) } else { self.other(stamp, plan, rng) };
-        (message, stamp)
-    }
+/// The replica of each group at this member.
+pub(crate) const fn replica(member: usize) -> MemberId {
+    MemberId(IDS[member].0 + 0x100)
+}
 
-    fn append(&mut self, stamp: Stamp, plan: &Plan, rng: &mut SmallRng) -> Message {
-        let mut log_term = self.term;
-        match rng.random_range(0..20) {
+pub(crate) fn number_of(message: &Message) -> usize {
+    (message.commit() / SPACING) as usize
+}
+
+/// An engine's message or a request, in the form that the ledger has.
+pub(crate) fn of_body(body: &Bytes) -> Message {
+    let commit = body.first_chunk().map(|front| u64::from_le_bytes(*front));
+    Message { commit, context: Some(body.clone()), ..Message::default() }
+}
+
+/// Makes the message with this number, and with payloads of `bytes` each.
+pub(crate) fn make(
+    number: usize,
+    members: [usize; 2],
+    topic: Topic,
+    bytes: usize,
+    log: &mut Log,
+    irregular: f64,
+) -> Message {
+    let commit = number as u64 * SPACING;
+    let payload =
+        |part: u64| FILLER.slice((number * 8_191 + part as usize * 131) % (1 << 19)..).slice(..bytes);
+    let (kind, [from, to]) = match topic {
+        Topic::Raft(kind) => (kind, members.map(|member| IDS[member].0)),
+        Topic::Group(_, kind) => (kind, members.map(|member| replica(member).0)),
+        Topic::Bytes(_) | Topic::Request(_) => {
+            return of_body(&[&commit.to_le_bytes(), &payload(0)[..]].concat().into());
+        }
+    };
+    let mut message = Message {
+        r#type: Some(kind as i32),
+        from: Some(from),
+        to: Some(to),
+        commit: Some(commit),
+        ..Message::default()
+    };
+    match kind {
+        MessageType::MsgApp => {
+            message.log_term = Some(log.term + 1);
+            let count = if chance(irregular) { log.change() } else { 1 };
+            let entry = |index| Entry {
+                r#type: Some(0),
+                term: Some(log.term + 1),
+                index: Some(index),
+                data: Some(payload(index)),
+            };
+            message.index = Some(log.last);
+            message.entries = (log.last + 1..=log.last + count).map(entry).collect();
+            log.last += count;
+        }
+        MessageType::MsgProp => message.entries = vec![Entry { data: Some(payload(0)), ..Entry::default() }],
+        // Heartbeats without a context can be merged.
+        MessageType::MsgHeartbeat if bytes == 0 => {}
+        _ => {
+            message.reject = Some(number.is_multiple_of(2));
+            message.context = Some(payload(0));
+        }
+    }
+    message.term = Some(log.term + 1);
+    message
+}
+
+impl Log {
+    /// Sometimes begins a term or repeats entries. Returns the number of entries in the next append.
+    fn change(&mut self) -> u64 {
+        match random(0..8) {
             0 => self.term += 1,
-            1 => self.last = self.last.saturating_sub(rng.random_range(1..10)),
-            2 => log_term = self.term - 1,
+            1 => self.last = self.last.saturating_sub(random(1..10)),
             _ => {}
         }
-        log_term = log_term.min(self.term);
-        let count = [0, 1, 1, 1, 1, 2, 3, 8][rng.random_range(0..8)];
-        let index = self.last;
-        self.last += count;
-        let entry = |part| Entry {
-            r#type: Some(0),
-            term: Some(self.term),
-            index: Some(index + 1 + part),
-            data: Some(stamp.payload(part, size(plan, rng))),
-        };
-        Message {
-            log_term: Some(log_term),
-            index: Some(index),
-            commit: Some(stamp.seq),
-            entries: (0..count).map(entry).collect(),
-            ..self.head(MessageType::MsgApp)
-        }
-    }
-
-    fn other(&self, stamp: Stamp, plan: &Plan, rng: &mut SmallRng) -> Message {
-        use MessageType::{MsgAppResp, MsgHeartbeat, MsgProp, MsgVote};
-        let kind = [MsgProp, MsgHeartbeat, MsgAppResp, MsgVote][rng.random_range(0..4)];
-        let mut message = self.head(kind);
-        if kind == MsgProp {
-            let entry = |part| Entry { data: Some(stamp.payload(part, size(plan, rng))), ..Entry::default() };
-            message.entries = (0..3).map(entry).collect();
-        } else {
-            message.index = Some(self.last);
-            message.reject = Some(stamp.seq.is_multiple_of(2));
-            message.context = Some(stamp.payload(0, rng.random_range(0..100)));
-        }
-        message
-    }
-
-    fn head(&self, kind: MessageType) -> Message {
-        let (from, to) = (Some(self.from), Some(self.to));
-        Message { r#type: Some(kind as i32), from, to, term: Some(self.term), ..Message::default() }
+        one_of(&[0, 1, 2, 3, 8])
     }
 }
 
-/// Bytes of a payload: mostly small; around the size from which payloads go by reference; and far
-/// above what a block holds.
-fn size(plan: &Plan, rng: &mut SmallRng) -> usize {
-    if !rng.random_bool(plan.large) {
-        return rng.random_range(0..200);
-    }
-    match rng.random_range(0..20) {
-        0 => rng.random_range(100_000..600_000),
-        1..4 => rng.random_range(10_000..70_000),
-        4..10 => rng.random_range(1_950..2_150),
-        _ => rng.random_range(200..5_000),
-    }
+/// The codecs omit unset fields and add implied ones, so this compares values and not their presence.
+pub(crate) fn is_same(sent: &Message, got: &Message) -> bool {
+    let scalars = |it: &Message| {
+        let head = (it.type_number(), it.from(), it.to(), it.term(), it.log_term(), it.index());
+        (head, it.commit(), it.reject(), it.reject_hint(), it.vote(), it.responses.len(), it.entries.len())
+    };
+    let is_same_entry = |(sent, got): (&Entry, &Entry)| {
+        (sent.r#type(), sent.term(), sent.index(), sent.data())
+            == (got.r#type(), got.term(), got.index(), got.data())
+    };
+    scalars(sent) == scalars(got)
+        && sent.context() == got.context()
+        && sent.entries.iter().zip(&got.entries).all(is_same_entry)
 }

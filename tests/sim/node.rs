@@ -1,187 +1,179 @@
-//! A member: for each other one, a picker, a status, two dialling readers and two served writers.
+//! One process: its transport, its groups, and its listener.
 
-use std::collections::VecDeque;
-use std::ops::Range;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use raftring::buf::{Block, Chain, Pool};
-use raftring::proto::connection::Redial;
-use raftring::proto::handshake::{Identity, Membership};
-use raftring::proto::http::head::HeadSearch;
-use raftring::proto::peer_url::{PeerUrl, PeerUrls};
+use raftring::proto::handshake::{Accepted, Identity, Membership, accept, write_refused};
+use raftring::proto::http::head::{HeadSearch, RequestHead};
+use raftring::proto::peer_url::PeerUrls;
 use raftring::proto::picker::Picker;
-use raftring::proto::status::Status;
-use raftring::proto::stream::arrivals::Arrivals;
-use raftring::proto::stream::{StreamReader, StreamWriter, StreamWriterConfig};
 use raftring::proto::version::Versions;
-use raftring::{ClusterId, Dialect, MemberId, StreamKind};
+use raftring::simulation::Member;
+use raftring::{ClusterId, Config, Group, MemberId, StreamKind, Transport};
 
-use super::bug::{Bug, Writer};
-use super::conn::ConnId;
-use super::dial::DIAL_INTERVAL;
-use super::load::Application;
+use crate::application::Application;
+use crate::chance::{elapsed, ms, random};
+use crate::host::{Handshake, Host, IDS, index_of};
+use crate::load::{GROUPS, replica};
+use crate::plan::Plan;
+use crate::stream::{DATE_UNIX_S, DEAD_PORT, Stream};
+use crate::wire::{End, network};
 
-pub(super) const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(1_667);
-pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(5);
-pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(5);
+const CLUSTER: ClusterId = ClusterId(0xc1);
 
-/// One direction of one stream, from the point of view of one of its ends.
-#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
-pub(super) struct Slot {
-    pub(super) node: usize,
-    pub(super) peer: usize,
-    pub(super) kind: StreamKind,
+/// How long a server waits for a request.
+const HEAD_TIMEOUT: Duration = ms(5_000);
+
+pub(crate) const FRAME_BYTES_MAX: usize = 16 << 20;
+
+pub(crate) struct Node {
+    pub(crate) host: Rc<Host>,
+    /// By peer and kind.
+    pub(crate) streams: BTreeMap<(usize, StreamKind), Rc<Stream>>,
+    pub(crate) groups: Vec<Group>,
+    /// The time from which each peer's dials are accepted.
+    known_at: [Duration; 3],
+    /// The time of the core's next turn.
+    pub(crate) due: Cell<Option<Instant>>,
 }
 
-#[derive(Debug)]
-pub(super) struct Node {
-    pub(super) identity: Identity,
-    pub(super) pool: Pool,
-    /// Indexed by node; `None` for the node itself.
-    pub(super) peers: Vec<Option<Peer>>,
-    pub(super) epoch: u32,
+fn urls(member: usize) -> [String; 2] {
+    [2380, DEAD_PORT].map(|port| format!("http://10.0.0.{member}:{port}"))
 }
 
-#[derive(Debug)]
-pub(super) struct Peer {
-    pub(super) status: Status,
-    pub(super) picker: Picker,
-    pub(super) incoming: [Incoming; 2],
-    pub(super) outgoing: [Outgoing; 2],
-    pub(super) application: Application,
-    /// When the node adds this peer. It rejects the peer's dials until then.
-    pub(super) known_at: Duration,
-}
-
-/// A stream that is dialled and read.
-#[derive(Debug)]
-pub(super) struct Incoming {
-    pub(super) redial: Redial,
-    pub(super) state: Reading,
-    /// What the application has left.
-    pub(super) arrivals: Arrivals,
-    /// Distinguishes the current dial from outdated ones.
-    pub(super) ticket: u64,
-}
-
-#[derive(Debug)]
-pub(super) enum Reading {
-    Waiting,
-    Dialling { conn: ConnId, url: PeerUrl, search: HeadSearch, bytes: Vec<u8> },
-    Open { conn: ConnId, reader: Box<StreamReader>, lent: Option<(Block, Range<usize>)> },
-}
-
-/// A stream that is served and written.
-#[derive(Debug)]
-pub(super) struct Outgoing {
-    pub(super) machine: Writer,
-    pub(super) queue: VecDeque<usize>,
-    pub(super) conn: Option<ConnId>,
-    pub(super) chain: Option<Chain>,
-    /// The kernel is writing the chain.
-    pub(super) is_writing: bool,
-    /// When the kernel last accepted bytes of the chain.
-    pub(super) moved_at: Duration,
-    /// When the simulator expects the next heartbeat.
-    pub(super) heartbeat_at: Duration,
-    pub(super) heartbeat_waits: bool,
-}
-
-pub(super) const fn member(node: usize) -> MemberId {
-    MemberId(0x2a + node as u64)
-}
-
-/// The second URL of each member never answers.
-pub(super) const DEAD_PORT: u16 = 1;
-
-fn urls(node: usize) -> PeerUrls {
-    let texts = [format!("http://10.0.0.{node}:2380"), format!("http://10.0.0.{node}:{DEAD_PORT}")];
-    PeerUrls::parse(&texts).expect("valid")
+fn start_member(index: usize, plan: &Plan) -> Member {
+    let application = Application { member: index, group: None };
+    let mut config = Config::new(IDS[index], CLUSTER);
+    config.dialect = plan.dialect;
+    config.post_fallback = plan.post_fallback;
+    config.lane_messages_max = plan.queue_messages_max.unwrap_or(config.lane_messages_max);
+    config.frames.frame_bytes_max = FRAME_BYTES_MAX;
+    config.observer = Arc::new(application);
+    config.requests = Some(Arc::new(application));
+    Member::start(|cores| {
+        let started = if plan.has_engines {
+            Transport::start_engine(config, cores, application)
+        } else {
+            Transport::start(config, cores, Arc::new(application))
+        };
+        started.expect("the settings are valid")
+    })
 }
 
 impl Node {
-    pub(super) fn new(own: usize, nodes: usize) -> Self {
+    pub(crate) fn start(index: usize, plan: Plan) -> Rc<Self> {
+        let peer_urls = PeerUrls::parse(urls(index)).ok();
         let identity = Identity {
-            member: member(own),
-            cluster: ClusterId(0xc1),
+            member: IDS[index],
+            cluster: CLUSTER,
             versions: Versions::default(),
-            peer_urls: Some(urls(own)),
-            echoes: false,
+            peer_urls,
+            echoes: true,
         };
-        Self { identity, pool: Pool::new(), peers: (0..nodes).map(|_| None).collect(), epoch: 0 }
+        let member = start_member(index, &plan);
+        let host = Rc::new(Host { index, plan, member, identity, is_stopping: Cell::new(false) });
+        let open = |id| {
+            let application = Arc::new(Application { member: index, group: Some(id) });
+            host.member.transport.open_group(id, replica(index), application).expect("it is new")
+        };
+        let groups = Vec::from(GROUPS.map(open));
+        let mut streams = BTreeMap::new();
+        for to in (0..plan.members()).filter(|to| *to != index) {
+            let peer = host.member.add_peer(IDS[to], &urls(to));
+            let picker =
+                Rc::new(RefCell::new(Picker::new(PeerUrls::parse(urls(to)).expect("they are valid"))));
+            for kind in StreamKind::ALL {
+                streams.insert((to, kind), Stream::start(&host, to, kind, &peer, &picker));
+            }
+            for group in &groups {
+                group.add_replica(replica(to), IDS[to]);
+            }
+        }
+        let known_at =
+            [(); 3].map(|()| if plan.strikes(plan.late_peer) { random(ms(0)..plan.calm_at) } else { ms(0) });
+        let node = Rc::new(Self { host, streams, groups, known_at, due: Cell::new(None) });
+        node.host.member.spawn(Rc::clone(&node).listen());
+        node
     }
 
-    /// The node with this id.
-    pub(super) fn peer_of(id: MemberId) -> Option<usize> {
-        id.0.checked_sub(member(0).0).map(|node| node as usize)
+    pub(crate) fn transport(&self) -> &Transport {
+        &self.host.member.transport
+    }
+
+    async fn listen(self: Rc<Self>) {
+        let Host { index, member, .. } = &*self.host;
+        loop {
+            member.until(|| network(|network| !network.backlogs[*index].is_empty())).await;
+            for end in network(|network| std::mem::take(&mut network.backlogs[*index])) {
+                let node = Rc::clone(&self);
+                member.spawn(async move {
+                    if node.serve(end).await.is_none() {
+                        end.hang_up();
+                    }
+                });
+            }
+        }
+    }
+
+    /// Returns `None` unless the connection becomes a stream or a link.
+    async fn serve(&self, end: End) -> Option<()> {
+        let Host { index, plan, identity, .. } = &*self.host;
+        let mut handshake = Handshake::new(&self.host, end, HEAD_TIMEOUT);
+        let head = handshake.read_head(HeadSearch::request()).await?;
+        let (head, options) =
+            RequestHead::parse_with_options(HeadSearch::request().find(&head).ok()??).ok()?;
+        let refuse = |refused| handshake.write(|bytes| write_refused(bytes, &refused, identity, DATE_UNIX_S));
+        let Accepted::Stream { kind, peer, echoes } = accept(&head, identity, self).map_err(refuse).ok()?
+        else {
+            return None;
+        };
+        let peer = index_of(peer)?;
+        self.dial_at_full_rate(peer);
+        let stream = &self.streams[&(peer, kind)];
+        if options.link && !plan.lacks_links[*index] {
+            stream.serve_link(&mut handshake).await
+        } else {
+            stream.serve_stream(&handshake, head.version_minor, echoes).await
+        }
+    }
+
+    fn dial_at_full_rate(&self, peer: usize) {
+        for kind in StreamKind::ALL {
+            self.streams[&(peer, kind)].redial.borrow_mut().reset();
+        }
+    }
+
+    /// Begins to end all streams in order. Call this in a turn.
+    pub(crate) fn stop(&self) {
+        self.host.is_stopping.set(true);
+        for end in self.open_ends() {
+            end.with(|connection| connection.may_close = true);
+            end.with_pipe(|pipe| pipe.may_end_in_order = true);
+        }
+        for ((_, kind), stream) in &self.streams {
+            if *kind == StreamKind::Message {
+                stream.peer.stop();
+            }
+        }
+    }
+
+    pub(crate) fn open_ends(&self) -> Vec<End> {
+        let connections = 0..network(|network| network.connections.len());
+        let ends = connections.flat_map(|connection| [0, 1].map(|side| End { connection, side }));
+        ends.filter(|end| end.with(|it| it.members[end.side] == self.host.index) && !end.is_shut_down())
+            .collect()
     }
 }
 
-/// The members known to a node at a given time.
-#[derive(Debug)]
-pub(super) struct KnownAt<'a>(pub(super) &'a Node, pub(super) Duration);
-
-impl Membership for KnownAt<'_> {
+impl Membership for Node {
     fn is_id_removed(&self, _: MemberId) -> bool {
         false
     }
 
     fn is_known_peer(&self, id: MemberId) -> bool {
-        let peer = Node::peer_of(id).and_then(|peer| self.0.peers.get(peer)?.as_ref());
-        peer.is_some_and(|peer| peer.known_at <= self.1)
-    }
-}
-
-/// The settings for a new peer.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct PeerConfig {
-    pub(super) node: usize,
-    pub(super) peer: usize,
-    pub(super) epoch: u32,
-    pub(super) dialect: Dialect,
-    pub(super) known_at: Duration,
-    pub(super) bug: Option<Bug>,
-}
-
-impl Peer {
-    pub(super) fn new(config: PeerConfig, pool: &Pool, now: Duration, instant: Instant) -> Self {
-        let outgoing = |kind| Outgoing::new(config, kind, pool.clone(), now, instant);
-        let incoming = || Incoming {
-            redial: Redial::new(DIAL_INTERVAL),
-            state: Reading::Waiting,
-            arrivals: Arrivals::default(),
-            ticket: 0,
-        };
-        Self {
-            status: Status::default(),
-            picker: Picker::new(urls(config.peer)),
-            incoming: [incoming(), incoming()],
-            outgoing: StreamKind::ALL.map(outgoing),
-            application: Application::new(member(config.node).0, member(config.peer).0, config.epoch),
-            known_at: config.known_at,
-        }
-    }
-}
-
-impl Outgoing {
-    fn new(config: PeerConfig, kind: StreamKind, pool: Pool, now: Duration, instant: Instant) -> Self {
-        let writer = StreamWriterConfig {
-            kind,
-            dialect: config.dialect,
-            local: member(config.node),
-            remote: member(config.peer),
-            heartbeat_interval: HEARTBEAT_INTERVAL,
-            stall_timeout: STALL_TIMEOUT,
-        };
-        Self {
-            machine: Writer::new(StreamWriter::new(writer, pool, instant), config.bug, STALL_TIMEOUT),
-            queue: VecDeque::new(),
-            conn: None,
-            chain: None,
-            is_writing: false,
-            moved_at: now,
-            heartbeat_at: now + HEARTBEAT_INTERVAL,
-            heartbeat_waits: false,
-        }
+        index_of(id).is_some_and(|peer| self.known_at[peer] <= elapsed())
     }
 }

@@ -1,87 +1,106 @@
-//! The settings derived from a seed before the first event.
+//! The settings of one run. The default is a perfect network between two members with links.
 
 use std::time::Duration;
 
 use raftring::Dialect;
-use rand::Rng;
-use rand::rngs::SmallRng;
 
-/// The settings of one run. Runs with a few kinds of faults find more than runs with all of them, so each
-/// fault has its own switch.
-#[derive(Clone, Debug)]
-pub(super) struct Plan {
-    pub(super) nodes: usize,
-    pub(super) dialect: Dialect,
-    /// Faults begin after the start and end here; so does the load.
-    pub(super) calm_at: Duration,
-    /// The longest delay of a segment.
-    pub(super) delay_max: Duration,
+use crate::chance::{chance, elapsed, ms, one_of, random, us};
+
+/// Runs with a few kinds of faults find more than runs with all of them, so each fault has its own switch.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Plan {
+    pub(crate) has_third_member: bool,
+    /// The members send their own bytes instead of Raft messages.
+    pub(crate) has_engines: bool,
+    /// For each member, true if it uses only etcd's streams.
+    pub(crate) lacks_links: [bool; 3],
+    /// For each member, true if it does not retry a link while it has a stream, like earlier releases.
+    pub(crate) keeps_streams: [bool; 3],
+    pub(crate) post_fallback: bool,
+    pub(crate) dialect: Dialect,
+    pub(crate) queue_messages_max: Option<usize>,
     /// Bytes that the sender's kernel takes before the receiver reads.
-    pub(super) socket_bytes: usize,
-    /// Some reads return at most this many bytes.
-    pub(super) read_bytes_max: usize,
-    /// Some writes accept at most this many bytes.
-    pub(super) write_bytes_max: usize,
-    /// Chance that a connection gets a fault of each kind.
-    pub(super) rst: f64,
-    pub(super) fin: f64,
-    pub(super) half_open: f64,
-    pub(super) corrupt: f64,
-    /// Connections with flipped bits are kept when the faults are over.
-    pub(super) is_patient: bool,
-    /// Chance that a connect is refused, or is never answered.
-    pub(super) refuse: f64,
-    pub(super) vanish: f64,
-    /// Chance that a reader pauses when bytes arrive.
-    pub(super) pause: f64,
-    /// Chance that a stream is requested with HTTP/1.0.
-    pub(super) http_1_0: f64,
-    /// Total number of streams ended by their writers, and of restarted nodes.
-    pub(super) ends: usize,
-    pub(super) restarts: usize,
-    /// Between two sends of one application to another.
-    pub(super) send_interval: Duration,
-    /// Total number of sends with hundreds or thousands of messages.
-    pub(super) bursts: usize,
-    /// Chance that payloads are large.
-    pub(super) large: f64,
+    pub(crate) socket_bytes_max: Option<usize>,
+    /// Some reads and writes move at most this many bytes.
+    pub(crate) transfer_bytes_max: Option<usize>,
+    /// The longest delay of a segment.
+    pub(crate) delay_max: Duration,
+    /// The time that a core needs for its next turn, beyond a microsecond.
+    pub(crate) wake_delay: Duration,
+    /// The faults and the load end at this time.
+    pub(crate) calm_at: Duration,
+    /// The chances that a connection gets a fault of each kind.
+    pub(crate) reset: f64,
+    pub(crate) close: f64,
+    pub(crate) vanish: f64,
+    pub(crate) corrupt: f64,
+    pub(crate) pause: f64,
+    /// The chances that a connect is refused, that a hello breaks its connection, and that a proxy asks with HTTP/1.0.
+    pub(crate) refuse: f64,
+    pub(crate) broken_hello: f64,
+    pub(crate) http_1_0: f64,
+    /// Every connection is reset within 150 ms.
+    pub(crate) is_storm: bool,
+    /// The chance that a member adds a peer late, and refuses its dials until then.
+    pub(crate) late_peer: f64,
+    /// The chance that an append does not simply continue the last one with one entry.
+    pub(crate) irregular: f64,
 }
 
 impl Plan {
-    pub(super) fn draw(rng: &mut SmallRng) -> Self {
-        let mut some = |most: f64| if rng.random_bool(0.4) { rng.random_range(0.0..most) } else { 0.0 };
-        let (rst, fin, half_open, corrupt) = (some(0.9), some(0.9), some(0.5), some(0.5));
-        let (refuse, vanish, pause, http_1_0) = (some(0.5), some(0.2), some(0.02), some(1.0));
-        let large = some(0.1);
-        let delay_max = ms([0, 0, 1, 5, 40][rng.random_range(0..5)]);
+    pub(crate) fn draw() -> Self {
+        let some = |most: f64| if chance(0.4) { random(0.0..most) } else { 0.0 };
+        let has_engines = chance(0.3);
+        let lacks_links =
+            one_of(&[[false; 3], [false; 3], [true; 3], [true, false, false]]).map(|it| it && !has_engines);
+        let is_storm = lacks_links == [false; 3] && chance(0.1);
+        let delay_max = ms(one_of(&[0, 0, 1, 5, 40]));
         // With a tiny window and a long delay a burst would take minutes to send.
         let tiny = if delay_max > ms(1) { 16 << 10 } else { 1 << 10 };
+        // A long run outlasts the timeouts, the longest pause between retries, and the limit on replacements.
+        let is_long = is_storm || chance(0.2);
         Self {
-            nodes: if rng.random_bool(0.85) { 2 } else { 3 },
-            dialect: Dialect::ALL[rng.random_range(0..Dialect::ALL.len())],
-            calm_at: ms(rng.random_range(300..3_000)),
+            has_third_member: chance(0.15),
+            has_engines,
+            lacks_links,
+            keeps_streams: one_of(&[[false; 3], [false; 3], [true, false, false], [false, true, false]]),
+            post_fallback: chance(0.5),
+            dialect: one_of(&Dialect::ALL),
+            queue_messages_max: one_of(&[None, Some(16)]),
+            socket_bytes_max: Some(one_of(&[tiny, 16 << 10, 256 << 10, 4 << 20])),
+            transfer_bytes_max: one_of(&[Some(64), Some(1 << 10), Some(64 << 10), None]),
             delay_max,
-            socket_bytes: [tiny, 16 << 10, 256 << 10, 4 << 20][rng.random_range(0..4)],
-            read_bytes_max: [64, 1 << 10, 64 << 10, usize::MAX][rng.random_range(0..4)],
-            write_bytes_max: [64, 1 << 10, 64 << 10, usize::MAX][rng.random_range(0..4)],
-            rst,
-            fin,
-            half_open,
-            corrupt,
-            is_patient: rng.random_bool(0.5),
-            refuse,
-            vanish,
-            pause,
-            http_1_0,
-            ends: if rng.random_bool(0.3) { rng.random_range(1..4) } else { 0 },
-            restarts: usize::from(rng.random_bool(0.1)),
-            send_interval: ms([2, 10, 30, 100][rng.random_range(0..4)]),
-            bursts: if rng.random_bool(0.2) { rng.random_range(1..4) } else { 0 },
-            large,
+            wake_delay: us(one_of(&[0, 10, 200])),
+            calm_at: ms(random(300..3_000)) * if is_long { 6 } else { 1 },
+            reset: some(0.9),
+            close: some(0.9),
+            vanish: some(0.5),
+            // Without a checksum, a flipped bit can make any message, and no contract holds.
+            corrupt: if has_engines { 0.0 } else { some(0.5) },
+            pause: some(0.9),
+            refuse: some(0.5),
+            broken_hello: one_of(&[0.0, 0.0, 0.5, 1.0]),
+            http_1_0: some(1.0),
+            is_storm,
+            late_peer: 0.2,
+            irregular: 0.4,
         }
     }
-}
 
-pub(super) const fn ms(ms: u64) -> Duration {
-    Duration::from_millis(ms)
+    pub(crate) const fn members(&self) -> usize {
+        if self.has_third_member { 3 } else { 2 }
+    }
+
+    pub(crate) const fn may_link(&self, one: usize, other: usize) -> bool {
+        !self.lacks_links[one] && !self.lacks_links[other]
+    }
+
+    pub(crate) fn is_calm(&self) -> bool {
+        elapsed() >= self.calm_at
+    }
+
+    /// True with this probability, until the faults end.
+    pub(crate) fn strikes(&self, probability: f64) -> bool {
+        !self.is_calm() && chance(probability)
+    }
 }

@@ -1,100 +1,255 @@
-//! One seed, or many on all cores.
+//! One random run: load and faults for up to 18 s, and then the recovery.
 
-use std::ops::Range;
-use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::Mutex;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::{fmt, thread};
+use std::cell::Cell;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
 
-use super::bug::Bug;
-use super::tally::Tally;
-use super::world::World;
+use raftring::raftpb::MessageType::{MsgApp, MsgAppResp, MsgHeartbeat, MsgProp, MsgVote};
+use raftring::simulation::advance;
+use raftring::{Priority, StreamKind};
 
-/// Number of log lines in the report of a failure.
-const LOG_TAIL: usize = 60;
+use crate::application::set_appetite;
+use crate::chance::{chance, count, elapsed, ms, note, one_of, random, tally, us};
+use crate::host::IDS;
+use crate::ledger::ledger;
+use crate::load::{GROUPS, Topic};
+use crate::node::Node;
+use crate::plan::Plan;
+use crate::stream::DIAL_TIMEOUT;
+use crate::wire::{End, Fault, network};
+use crate::world::World;
 
-#[derive(Debug)]
-pub(crate) struct Failure {
-    pub(crate) seed: u64,
-    pub(crate) what: String,
-    log: Vec<String>,
+/// The defaults of `Config`.
+const READ_TIMEOUT: Duration = ms(5_000);
+const WRITE_TIMEOUT: Duration = ms(5_000);
+
+/// The time limit to send the rest of a burst over the slowest connection.
+const BACKLOG_BOUND: Duration = ms(120_000);
+
+/// How long the members must keep their connections once they have them.
+const SETTLE: Duration = ms(8_000);
+
+const PRIORITIES: [Priority; 2] = [Priority::Urgent, Priority::Bulk];
+
+pub(crate) fn run(plan: Plan) {
+    note("runs", plan);
+    let mut world = World::new(plan);
+    apply_load(&mut world);
+    cut_corrupt_connections(&world);
+    let connections = wait_for_recovery(&world);
+    send_fresh_messages(&world);
+    assert_eq!(world.connections(), Some(connections), "the connections last");
+    check_responses(&world);
+    ledger(|ledger| ledger.check());
+    let pools = Vec::from_iter(world.nodes.iter().map(|node| node.host.member.pool()));
+    drop(world);
+    for pool in pools {
+        assert_eq!(pool.stats().out, [0; 3], "all blocks are returned");
+    }
 }
 
-pub(crate) type Outcome = Result<Tally, Box<Failure>>;
-
-/// Runs a seed, and runs it again with a log if it fails.
-pub(crate) fn run_seed(seed: u64, bug: Option<Bug>) -> Outcome {
-    run_once(seed, bug, false).map_err(|what| {
-        let mut log = Vec::new();
-        let again = run_logged(seed, bug, &mut log);
-        let what = if again.as_ref() == Err(&what) { what } else { format!("{what}, then {again:?}") };
-        Box::new(Failure { seed, what, log })
-    })
-}
-
-fn run_once(seed: u64, bug: Option<Bug>, is_logged: bool) -> Result<Tally, String> {
-    let run = || {
-        let mut world = World::new(seed, bug, is_logged);
-        world.run();
-        world.failure.map_or(Ok(world.tally), Err)
-    };
-    catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|panic| Err(text_of(&*panic)))
-}
-
-fn run_logged(seed: u64, bug: Option<Bug>, log: &mut Vec<String>) -> Result<Tally, String> {
-    let mut world = World::new(seed, bug, true);
-    let result = catch_unwind(AssertUnwindSafe(|| world.run()));
-    *log = world.log.take().unwrap_or_default();
-    result.map_err(|panic| text_of(&*panic))?;
-    world.failure.map_or(Ok(world.tally), Err)
-}
-
-fn text_of(panic: &(dyn std::any::Any + Send)) -> String {
-    let text = panic.downcast_ref::<String>().map(String::as_str);
-    let text = text.or_else(|| panic.downcast_ref::<&str>().copied());
-    format!("panic: {}", text.unwrap_or("without words"))
-}
-
-/// Runs seeds on all CPUs until one fails, and returns the sum of their counters.
-pub(crate) fn run_many(seeds: Range<u64>, bug: Option<Bug>) -> Outcome {
-    let next = AtomicU64::new(seeds.start);
-    let failed = AtomicBool::new(false);
-    let sum = Mutex::new(Ok(Tally::default()));
-    let work = || {
-        let mut own = Tally::default();
-        while !failed.load(Ordering::Relaxed) {
-            let seed = next.fetch_add(1, Ordering::Relaxed);
-            if seed >= seeds.end {
-                break;
-            }
-            match run_seed(seed, bug) {
-                Ok(tally) => own.add(&tally),
-                Err(failure) => {
-                    failed.store(true, Ordering::Relaxed);
-                    *sum.lock().expect("no panic") = Err(failure);
-                    return;
-                }
-            }
+fn apply_load(world: &mut World) {
+    let plan = world.plan;
+    let paused_until = Rc::new([const { Cell::new(ms(0)) }; 3]);
+    let pauses = Rc::clone(&paused_until);
+    let hesitates = one_of(&[0.0, 0.001, 0.1]);
+    set_appetite(move |member, _| plan.is_calm() || elapsed() >= pauses[member].get() && !chance(hesitates));
+    let steps = one_of(&[30, 100, 400]);
+    let rarely = |times: &[f64]| one_of(times) / f64::from(steps);
+    let restarts = rarely(&[0.0, 0.0, 1.0, 2.0]);
+    let pauses = rarely(&[0.0, 3.0]);
+    let bursts = rarely(&[0.0, 0.0, 2.0]);
+    let large = one_of(&[0.0, 0.0, 0.1]);
+    while !plan.is_calm() {
+        let member = random(0..plan.members());
+        if chance(restarts) {
+            restart(world, member);
+        } else if chance(pauses) {
+            let longest = one_of(&[ms(100), 2 * WRITE_TIMEOUT]);
+            paused_until[member].set(elapsed() + random(ms(0)..longest));
+        } else if chance(bursts) {
+            send_burst(world, member);
+        } else {
+            let bytes = if chance(large) { large_size() } else { random(0..200) };
+            send(world, member, draw_topic(&plan), one_of(&[1, 1, 1, 3]), bytes);
         }
-        if let Ok(sum) = &mut *sum.lock().expect("no panic") {
-            sum.add(&own);
+        world.run_for(random(ms(0)..2 * plan.calm_at / steps) * one_of(&[0, 1, 2]));
+    }
+}
+
+/// The sizes from which payloads go by reference, and sizes far above what a block holds.
+fn large_size() -> usize {
+    match random(0..20) {
+        0 => random(100_000..600_000),
+        1..4 => random(10_000..70_000),
+        4..10 => random(1_950..2_150),
+        _ => random(200..5_000),
+    }
+}
+
+fn draw_topic(plan: &Plan) -> Topic {
+    let kind = one_of(&[MsgApp, MsgApp, MsgApp, MsgAppResp, MsgProp, MsgHeartbeat, MsgVote]);
+    match random(0..10) {
+        0 => Topic::Request(one_of(&StreamKind::ALL)),
+        1 | 2 => Topic::Group(one_of(&GROUPS), kind),
+        _ if plan.has_engines => Topic::Bytes(one_of(&PRIORITIES)),
+        _ => Topic::Raft(kind),
+    }
+}
+
+/// Sends to one peer or to all, on a thread or on the core.
+fn send(world: &World, from: usize, topic: Topic, count: usize, bytes: usize) {
+    let mut to = Vec::from_iter((0..world.plan.members()).filter(|to| *to != from));
+    if chance(0.5) {
+        to = vec![one_of(&to)];
+    }
+    if chance(0.3) {
+        world.on_core(from, || _ = world.send(from, &to, topic, count, bytes));
+    } else {
+        world.send(from, &to, topic, count, bytes);
+    }
+    world.check_core_is_woken(from);
+}
+
+/// Sends more than a queue or a waiting list holds, or so fast that writes are left to the core.
+fn send_burst(world: &World, from: usize) {
+    let topic = draw_topic(&world.plan);
+    let (calls, count, bytes) = one_of(&[(1, 5_000, 0), (40, 8, 1_000), (600, 1, 10), (3, 20, 50_000)]);
+    note("bursts", (from, topic, calls, count, bytes));
+    for _ in 0..calls {
+        send(world, from, topic, if matches!(topic, Topic::Request(_)) { 1 } else { count }, bytes);
+        advance(us(0), 1);
+        world.run_for(us(2));
+    }
+}
+
+/// The process stops in order, or is killed, or its machine loses power.
+fn restart(world: &mut World, member: usize) {
+    let node = Rc::clone(&world.nodes[member]);
+    let fault = one_of(&[None, Some(Fault::Reset), Some(Fault::Vanish)]);
+    note("restarts", (member, fault));
+    for end in node.open_ends() {
+        if let Some(fault) = fault {
+            end.inject(fault);
         }
-    };
-    thread::scope(|scope| {
-        for _ in 0..thread::available_parallelism().map_or(1, usize::from) {
-            scope.spawn(work);
+    }
+    world.on_core(member, || node.stop());
+    world.run_for(if fault.is_none() { ms(100) } else { ms(0) });
+    for end in node.open_ends() {
+        end.with_pipe(|pipe| pipe.is_abandoned = true);
+        end.hang_up();
+    }
+    node.host.member.exit();
+    world.nodes[member] = Node::start(member, world.plan);
+    for to in 0..world.plan.members() {
+        for priority in PRIORITIES {
+            ledger(|ledger| ledger.report_loss([member, to], priority));
         }
+    }
+}
+
+/// Without a checksum a reader may wait for the rest of a corrupt frame, until it finds that too slow.
+fn cut_corrupt_connections(world: &World) {
+    let corrupt = network(|network| {
+        Vec::from_iter(
+            (0..network.connections.len()).filter(|connection| network.connections[*connection].is_corrupt),
+        )
     });
-    sum.into_inner().expect("no panic")
+    if !corrupt.is_empty() && chance(0.5) {
+        world.run_for(ms(65_000));
+    }
+    for connection in corrupt {
+        network(|network| network.inject(connection, Fault::Reset));
+    }
 }
 
-impl fmt::Display for Failure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "seed {}: {}", self.seed, self.what)?;
-        writeln!(f, "again with RAFTRING_SIM_SEED={}; the last steps were", self.seed)?;
-        for line in &self.log[self.log.len().saturating_sub(LOG_TAIL)..] {
-            writeln!(f, "{line}")?;
+/// The time limit to connect again after the last fault.
+fn recovery_bound(plan: &Plan) -> Duration {
+    let has_happened = |what| tally().contains_key(what);
+    // A dial of the dead URL and one of the other, with their intervals, delays and ticks.
+    let mut bound = ms(700);
+    if has_happened("half open") || has_happened("paused") {
+        // The silence is noticed, and one more dial is lost.
+        bound += READ_TIMEOUT + DIAL_TIMEOUT;
+    }
+    if has_happened("idle dials") {
+        bound += ms(2_000);
+    }
+    if has_happened("failed hellos") {
+        // The longest pause between two retries, one of which dials the dead URL.
+        bound += 2 * ms(4_000);
+    }
+    if has_happened("flipped bit") {
+        // The peer seemed to be of another cluster, or behind a proxy.
+        bound += ms(60_000);
+    }
+    bound + 10 * plan.delay_max
+}
+
+/// Returns the connections, when all are up and have nothing on its way.
+fn wait_for_recovery(world: &World) -> Vec<End> {
+    let began = elapsed();
+    let bound = recovery_bound(&world.plan);
+    loop {
+        world.run_for(ms(50));
+        let Some(ends) = world.connections() else {
+            assert!(elapsed() < began + bound, "not all streams are up {bound:?} after the last fault");
+            continue;
+        };
+        if ends.iter().all(|end| end.with_pipe(|pipe| pipe.unacked == 0)) {
+            return ends;
         }
-        Ok(())
+        assert!(
+            elapsed() < began + BACKLOG_BOUND,
+            "there is a backlog {BACKLOG_BOUND:?} after the last fault"
+        );
+    }
+}
+
+/// Every topic that the members can use arrives.
+fn send_fresh_messages(world: &World) {
+    // The waiting lists are offered within this time.
+    world.run_for(ms(200));
+    let first = ledger(|ledger| ledger.runs.len());
+    for (from, node) in world.nodes.iter().enumerate() {
+        for &(to, kind) in node.streams.keys() {
+            assert!(
+                node.transport().active_since(IDS[to]).is_some(),
+                "{from} is connected to {to}, which is inactive"
+            );
+            let raft_kind = if kind == StreamKind::Msgapp { MsgApp } else { MsgVote };
+            let own = if world.plan.has_engines { Topic::Bytes(kind.into()) } else { Topic::Raft(raft_kind) };
+            world.send(from, &[to], own, 8, 100);
+            if world.plan.may_link(from, to) {
+                world.send(from, &[to], Topic::Group(1, raft_kind), 2, 100);
+                world.send(from, &[to], Topic::Request(kind), 1, 100);
+            }
+        }
+    }
+    world.run_for(SETTLE);
+    assert!(
+        ledger(|ledger| ledger.runs[first..].iter().all(|run| ledger.is_complete(run))),
+        "a fresh message is lost"
+    );
+}
+
+/// Each request has its own response, or an error.
+fn check_responses(world: &World) {
+    let mut requests = world.requests.take();
+    let last = requests.len().saturating_sub(1);
+    for (number, (body, response)) in requests.iter_mut().enumerate() {
+        match Pin::new(response).poll(&mut Context::from_waker(Waker::noop())) {
+            Poll::Ready(Ok(got)) => {
+                assert!(got == *body || tally().contains_key("flipped bit"), "a wrong response")
+            }
+            Poll::Ready(Err(error)) => {
+                assert_ne!(number, last, "a fresh request has failed: {error}");
+                count("failed requests", 1);
+            }
+            // Nothing completes the requests of a process that has exited.
+            Poll::Pending => assert!(tally().contains_key("restarts"), "a request waits for ever"),
+        }
     }
 }

@@ -40,7 +40,7 @@ step_member_simulator() {
 }
 
 step_simulations() {
-    local protocol=(--package raftring --no-default-features --features "test-support raft-rs-any-codec raft/protobuf-codec")
+    local protocol=(--package raftring --features "test-support raft-rs-any-codec raft/protobuf-codec")
     protocol+=(--test raft_rs --test sim -- --include-ignored)
     simulate "groups of raft-rs" RAFTRING_SIM_SEEDS=300 "${protocol[@]}" groups::groups_survive
     simulate "power cuts, streams and links" RAFTRING_SIM_SEEDS=2000 "${protocol[@]}" \
@@ -61,5 +61,5 @@ step_models() {
 
 step_exhaustive() {
     step "simulator, 10,000 seeds" with "${quickly_built[@]}" RAFTRING_SIM_SEEDS=10000 cargo test --package raftring --release \
-        --no-default-features --features test-support --locked --test sim -- --ignored --nocapture
+        --features test-support --locked --test sim -- --ignored --nocapture
 }

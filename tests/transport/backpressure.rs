@@ -17,11 +17,9 @@ use raftring_testkit::{PATIENCE, wait_until};
 /// The documented capacity of the backlog.
 const BACKLOG_MESSAGES: u64 = 4096;
 
-/// An application that accepts at most `most` messages per call from matching origins and everything from
-/// others.
+/// An application that accepts at most `most` appends per call, and all other messages.
 struct Slow {
     inner: Arc<Application>,
-    concerns: fn(&Origin) -> bool,
     /// The number of messages accepted per call.
     most: AtomicUsize,
 }
@@ -34,7 +32,7 @@ impl Slow {
 
 impl Raft for Slow {
     fn process(&self, origin: Origin, messages: &mut Vec<Message>) {
-        let most = if (self.concerns)(&origin) { self.most.load(Ordering::Relaxed) } else { usize::MAX };
+        let most = if origin.via == Via::Msgapp { self.most.load(Ordering::Relaxed) } else { usize::MAX };
         let rest = messages.split_off(most.min(messages.len()));
         self.inner.process(origin, messages);
         *messages = rest;
@@ -60,14 +58,14 @@ struct Stalled {
 }
 
 impl Stalled {
-    fn start(concerns: fn(&Origin) -> bool) -> Self {
-        Self::start_with(concerns, |_| ())
+    fn start() -> Self {
+        Self::start_with(|_| ())
     }
 
-    fn start_with(concerns: fn(&Origin) -> bool, adjust: fn(&mut Config)) -> Self {
+    fn start_with(adjust: fn(&mut Config)) -> Self {
         let cores = Cores::start(&CoresConfig::default()).expect("cores start");
         let address = "127.0.0.1:0".parse().expect("an address");
-        let application = Arc::new(Slow { inner: Application::new(), concerns, most: AtomicUsize::new(0) });
+        let application = Arc::new(Slow { inner: Application::new(), most: AtomicUsize::new(0) });
         let (raft, inner) = (Arc::clone(&application) as Arc<dyn Raft>, Arc::clone(&application.inner));
         let two = Member::start_as(2, &cores, address, raft, inner, adjust);
         let one = Member::start(1, &cores, address, adjust);
@@ -131,13 +129,9 @@ fn append(index: u64, data: &Bytes) -> Message {
     message
 }
 
-fn is_msgapp(origin: &Origin) -> bool {
-    origin.via == Via::Msgapp
-}
-
 #[test]
 fn heartbeats_are_delivered_while_appends_wait_for_the_application() {
-    let stalled = Stalled::start(is_msgapp);
+    let stalled = Stalled::start();
     let data: Bytes = vec![7; 64 << 10].into();
     // More than the socket buffers hold.
     let total = 800;
@@ -162,7 +156,7 @@ fn heartbeats_are_delivered_while_appends_wait_for_the_application() {
 #[test]
 #[ignore = "long"]
 fn messages_over_the_backlog_limit_are_reported_and_the_stream_stays_up() {
-    let stalled = Stalled::start_with(is_msgapp, |config| config.write_timeout = Duration::from_secs(5));
+    let stalled = Stalled::start_with(|config| config.write_timeout = Duration::from_secs(5));
     let data: Bytes = vec![7; 1 << 10].into();
     let (began, mut sent) = (Instant::now(), 0);
     // Longer than the write timeout, and until the backlog overflows.
@@ -192,73 +186,8 @@ fn messages_over_the_backlog_limit_are_reported_and_the_stream_stays_up() {
 }
 
 #[test]
-fn an_application_that_accepts_one_message_per_call_gets_them_all() {
-    let stalled = Stalled::start(is_msgapp);
-    stalled.application.take(1);
-    let data: Bytes = vec![7; 4 << 10].into();
-    // More than the backlog holds.
-    let (excess, began) = (1_000, Instant::now());
-    let total = BACKLOG_MESSAGES + excess;
-    for index in 1..=total {
-        stalled.send([append(index, &data)]);
-    }
-    for index in 1..=excess {
-        assert_eq!(stalled.next().entries[0].index(), index);
-    }
-    // The rest fits into the backlog. Until now the stream was read on each time that the hold time was over,
-    // which overflows the backlog only on a machine that needed several of them.
-    let may_drop = began.elapsed() >= 2 * HOLD_MAX;
-    stalled.application.take(usize::MAX);
-    let (mut delivered, mut last) = (excess, excess);
-    wait_until("each message is delivered or reported", || {
-        while let Some(got) = stalled.pair.two.application.next(Duration::ZERO) {
-            let index = got.message.entries[0].index();
-            assert!(index > last, "{index} behind {last}");
-            (delivered, last) = (delivered + 1, index);
-        }
-        delivered + stalled.reported(RejectReason::HostFull) == total
-    });
-    assert!(stalled.waits() > 0);
-    assert!(delivered == total || may_drop, "{delivered} of {total}");
-    stalled.assert_up();
-}
-
-#[test]
-fn waiting_proposals_do_not_delay_or_drop_heartbeats() {
-    let stalled = Stalled::start(|origin| origin.proposals);
-    assert_bounded_apart(&stalled, MessageType::MsgProp, MessageType::MsgHeartbeat);
-}
-
-#[test]
-fn waiting_heartbeats_do_not_delay_or_drop_proposals() {
-    let stalled = Stalled::start(|origin| origin.via == Via::Message && !origin.proposals);
-    assert_bounded_apart(&stalled, MessageType::MsgHeartbeat, MessageType::MsgProp);
-}
-
-/// Asserts that the backlog of one class is limited while the other class is delivered.
-fn assert_bounded_apart(stalled: &Stalled, left: MessageType, taken: MessageType) {
-    let total = BACKLOG_MESSAGES + 1_000;
-    for index in 0..total {
-        stalled.send([of_type(left, index), of_type(taken, index)]);
-    }
-    for index in 0..total {
-        let got = stalled.next();
-        assert_eq!((got.r#type(), got.index()), (taken, index));
-    }
-    wait_until("the excess is reported", || stalled.reported(RejectReason::HostFull) == 1_000);
-    assert_eq!(stalled.waits(), 0);
-    stalled.application.take(usize::MAX);
-    for index in 0..BACKLOG_MESSAGES {
-        let got = stalled.next();
-        assert_eq!((got.r#type(), got.index()), (left, index));
-    }
-    assert_eq!(stalled.reported(RejectReason::HostFull), 1_000);
-    stalled.assert_up();
-}
-
-#[test]
 fn unprocessed_messages_are_reported_when_the_peer_moves_or_the_transport_stops() {
-    let stalled = Stalled::start(is_msgapp);
+    let stalled = Stalled::start();
     let (two, cores) = (stalled.pair.two.transport(), stalled.pair.cores.count());
     stalled.send((1..=100).map(|index| append(index, &Bytes::new())));
     wait_until("the backlog waits", || stalled.waits() == 1);
@@ -273,24 +202,4 @@ fn unprocessed_messages_are_reported_when_the_peer_moves_or_the_transport_stops(
     });
     assert!(two.stop().wait(PATIENCE), "stop does not wait for the application");
     assert!(stalled.reported(RejectReason::Stopped) > moved || cores == 1);
-}
-
-/// The member could be added again on another core, whose messages would overtake these.
-#[test]
-fn a_removed_peer_delivers_nothing_more() {
-    let stalled = Stalled::start(is_msgapp);
-    let two = stalled.pair.two.transport();
-    stalled.send((1..=100).map(|index| append(index, &Bytes::new())));
-    wait_until("the backlog waits", || stalled.waits() == 1);
-    let (transport, application) = (two.clone(), Arc::clone(&stalled.application));
-    // On the peer's core, so that the application is ready before the core learns of the removal.
-    let remove = move || async move {
-        drop(transport.remove_peer(1));
-        application.take(usize::MAX);
-    };
-    stalled.pair.cores.spawn(two.core_of(1).expect("a peer"), remove).expect("a core");
-    wait_until("the peer is removed", || two.core_of(1).is_none());
-    assert!(two.remove_peer(1).wait(PATIENCE));
-    assert!(stalled.pair.two.application.next(Duration::ZERO).is_none());
-    assert!(stalled.reported(RejectReason::Stopped) > 0);
 }

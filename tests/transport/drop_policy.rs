@@ -1,20 +1,17 @@
-//! Drop policy, by message class, for peers that do not read and applications that accept no messages. Each
-//! drop is reported once.
+//! Drop policy, by message class, for peers that do not read. Each drop is reported once.
 
 #[allow(dead_code, reason = "shared by several tests")]
 use std::io::Read;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::common::follower::{Follower, entry, message, start_leader};
-use crate::common::{Application, Member, Pair, app, peer_stats};
+use crate::common::{Application, Member, app, peer_stats};
 use prost::Message as _;
 use raftring::cores::{Rank, Refused};
 use raftring::raftpb::{ClassCounts, Message, MessageClass, MessageType};
-use raftring::{Cores, CoresConfig, DropReason, Event, MemberId, Origin, Raft, RejectReason, SnapshotStatus};
+use raftring::{Cores, CoresConfig, DropReason, Event};
 use raftring_testkit::{PATIENCE, wait_until};
 
-/// The capacity of a send queue, and of the backlog for an application.
+/// The capacity of a send queue.
 const ROOM: usize = 4096;
 
 const FULL: DropReason = DropReason::LaneFull(Refused::Messages);
@@ -232,74 +229,4 @@ fn at_the_process_limit_appends_are_dropped_and_votes_are_queued() {
     assert!(cores.queued_bytes() <= TOGETHER_MAX);
     assert!(leader.transport().stop().wait(PATIENCE));
     assert_eq!(cores.queued_bytes(), 0);
-}
-
-/// An application that accepts no messages until `takes` is set.
-struct Paused {
-    inner: Arc<Application>,
-    takes: AtomicBool,
-}
-
-impl Raft for Paused {
-    fn process(&self, origin: Origin, messages: &mut Vec<Message>) {
-        if self.takes.load(Ordering::Relaxed) {
-            self.inner.process(origin, messages);
-        }
-    }
-
-    fn is_id_removed(&self, _: MemberId) -> bool {
-        false
-    }
-
-    fn report_unreachable(&self, _: MemberId) {}
-
-    fn report_snapshot(&self, _: MemberId, _: SnapshotStatus) {}
-}
-
-#[test]
-fn a_full_receive_backlog_drops_acks_and_keeps_votes() {
-    const ACKS: usize = 5_000;
-    const VOTES: usize = 500;
-    let cores = Cores::start(&CoresConfig::default()).expect("cores start");
-    let address = "127.0.0.1:0".parse().expect("an address");
-    let application = Arc::new(Paused { inner: Application::new(), takes: AtomicBool::new(false) });
-    let raft = Arc::clone(&application) as Arc<dyn Raft>;
-    let two = Member::start_as(2, &cores, address, raft, Arc::clone(&application.inner), |_| ());
-    let one = Member::start(1, &cores, address, |_| ());
-    one.add(&two);
-    two.add(&one);
-    let pair = Pair { cores, one, two };
-    pair.wait_for_streams();
-    let send = |kind, count: usize| {
-        for number in 1..=count as u64 {
-            wait_until("the queue has room", || pair.one.transport().queued(2).0 < 1_000);
-            assert_eq!(pair.one.transport().send([of_type(kind, 2, number)]).dropped, 0);
-        }
-    };
-    send(MessageType::MsgAppResp, ACKS);
-    send(MessageType::MsgVote, VOTES);
-    let reported_drops = || {
-        let mut counts = ClassCounts::default();
-        for event in &*application.inner.events.lock().expect("no panic") {
-            if let Event::Rejected { class, messages, reason: RejectReason::HostFull, .. } = event {
-                counts.add(*class, *messages);
-            }
-        }
-        counts
-    };
-    let over = ClassCounts::of(MessageClass::Ack, ACKS + VOTES - ROOM);
-    wait_until("the newest acks are reported", || reported_drops() == over);
-    application.takes.store(true, Ordering::Relaxed);
-    let next = || application.inner.next(PATIENCE).expect("it waits").message;
-    let received: Vec<_> = (0..ROOM).map(|_| next()).collect();
-    // Acks may come over another connection than votes, so each class has an order of its own.
-    let indexes = |class| {
-        let of_class = received.iter().filter(|message| message.class() == class);
-        of_class.map(Message::index).collect::<Vec<_>>()
-    };
-    assert_eq!(indexes(MessageClass::Vote), (1..=VOTES as u64).collect::<Vec<_>>());
-    let acks = indexes(MessageClass::Ack);
-    assert_eq!(acks.len(), ROOM - VOTES);
-    assert!(acks.is_sorted(), "{acks:?}");
-    assert_eq!(reported_drops(), over);
 }

@@ -2,10 +2,10 @@
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crate::common::{Pair, app};
-use raftring::raftpb::{Entry, Message, MessageType, Snapshot};
+use raftring::raftpb::{Message, MessageType, Snapshot};
 use raftring::{
     DropReason, Event, Fault, Group, GroupError, GroupId, Injection, MemberId, Origin, Raft, RejectReason,
     SnapshotError, SnapshotStatus, Transport, Via,
@@ -170,26 +170,6 @@ fn a_busy_or_panicking_group_delays_no_other() {
     assert!(!pair.two.application.saw(|event| matches!(event, Event::ReaderDown { .. })));
 }
 
-/// What it has left is offered again by a timer, and not for each message that arrives.
-#[test]
-fn a_group_that_leaves_its_messages_costs_the_others_nothing() {
-    const COUNT: u64 = 1_500;
-    let pair = pair();
-    let [[(one, _), (_, busy)], [(two, _), (_, other)]] = [1, 2].map(|id| open(&pair, id));
-    busy.is_busy.store(true, Ordering::Relaxed);
-    let began = Instant::now();
-    let batch = (0..COUNT).flat_map(|index| {
-        [&one, &two].map(|group| (group, message(group.id().0, MessageType::MsgApp, index)))
-    });
-    let batch: Vec<_> = batch.collect();
-    for (part, count) in batch.chunks(1_000).zip(1..) {
-        pair.one.transport().send_groups(part.iter().cloned());
-        wait_until("the other group gets all", || other.indexes().len() == 500 * count);
-    }
-    let offers = busy.offers.load(Ordering::Relaxed);
-    assert!(offers as u128 <= 10 + began.elapsed().as_millis(), "{offers} offers in {:?}", began.elapsed());
-}
-
 #[test]
 fn a_new_replica_gets_nothing_that_was_for_its_predecessor() {
     let pair = pair();
@@ -204,31 +184,6 @@ fn a_new_replica_gets_nothing_that_was_for_its_predecessor() {
         |event: &Event| matches!(event, Event::Rejected { reason: RejectReason::UnknownGroup, .. });
     wait_until("it is dropped and counted", || pair.two.application.count(is_dropped) == 1);
     assert_eq!(new.indexes(), [0; 0]);
-}
-
-#[test]
-fn what_a_group_never_takes_is_bounded() {
-    let pair = pair();
-    let groups: Vec<_> = (1..=3).map(|id| open(&pair, id)).collect();
-    groups.iter().for_each(|[_, (_, replica)]| replica.is_busy.store(true, Ordering::Relaxed));
-    let large = |id, index| {
-        let data = Some(vec![0; 1 << 20].into());
-        let entries = vec![Entry { data, ..app(index + 1, 3).entries[0].clone() }];
-        Message { entries, ..message(id, MessageType::MsgApp, index) }
-    };
-    for index in 1..=60 {
-        for [(group, _), _] in &groups {
-            wait_until("there is room", || pair.one.transport().queued(2).0 < 10);
-            group.send([large(group.id().0, index)]);
-        }
-    }
-    let full = |event: &Event| matches!(event, Event::Rejected { reason: RejectReason::HostFull, .. });
-    wait_until("the excess is reported", || pair.two.application.saw(full));
-    groups.iter().for_each(|[_, (_, replica)]| replica.is_busy.store(false, Ordering::Relaxed));
-    for [_, (_, replica)] in &groups {
-        wait_until("each group kept some", || replica.indexes().len() >= 5);
-        assert!(replica.indexes().is_sorted());
-    }
 }
 
 #[test]

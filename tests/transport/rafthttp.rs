@@ -29,7 +29,7 @@
 //! | TestStreamReaderDialResult | `only_200_is_a_stream_and_only_410_is_reported` |
 //! | TestStreamReaderStopOnDial | `stop_while_a_dial_waits_for_the_response` |
 //! | TestStreamReaderDialDetectUnsupport | `the_version_is_checked_before_the_status` |
-//! | TestStream | `every_message_type_arrives_unchanged`; on a queue of their own: `waiting_proposals_do_not_delay_or_drop_heartbeats` |
+//! | TestStream | `every_message_type_arrives_unchanged`; on a queue of their own: `proposals_and_heartbeats_do_not_delay_each_other` |
 //! | TestCheckStreamSupport, TestStreamSupportCurrentVersion | `the_stream_table_lists_minors_and_our_own_is_among_them` |
 //! | TestTransportSend | `test_transport_send` |
 //! | TestTransportCutMend | `test_transport_cut_mend` |

@@ -88,7 +88,7 @@ impl Drop for Stream {
 }
 
 /// The descriptor of a [`Stream`], without the right to close it.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub(crate) struct Descriptor(Rc<RefCell<Option<RawFd>>>);
 
 impl Descriptor {

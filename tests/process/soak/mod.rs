@@ -10,7 +10,6 @@ mod ledger;
 mod load;
 mod member;
 mod proxy;
-#[path = "../../sim/stamp.rs"]
 mod stamp;
 
 use std::fmt::Debug;

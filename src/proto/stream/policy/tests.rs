@@ -68,77 +68,10 @@ impl Thread {
 }
 
 #[test]
-fn a_core_writes_half_buffers_at_once_and_the_rest_at_the_end_of_its_turn() {
-    let on_core = |bytes| {
-        let sender = Sender::OwnCore { is_first_of_turn: false };
-        let mut policy = WritePolicy::new(StreamKind::Msgapp);
-        policy.who_writes(sender, bytes, Instant::now(), &mut SendRate::default(), || 0)
-    };
-    assert_eq!(on_core(FLUSH_BYTES), Write::ByCore);
-    assert_eq!(on_core(FLUSH_BYTES + 1), Write::Here);
-}
-
-#[test]
 fn a_long_run_leaves_in_a_limited_number_of_parts() {
     assert!(!WritePolicy::is_part_full(PART_BYTES - 1, 0));
     assert!(WritePolicy::is_part_full(PART_BYTES, PARTS_MAX - 1));
     assert!(!WritePolicy::is_part_full(PART_BYTES, PARTS_MAX));
-}
-
-#[test]
-fn single_messages_wait_for_the_core_while_they_share_its_writes() {
-    let mut policy = WritePolicy::new(StreamKind::Message);
-    let mut rate = SendRate::default();
-    let mut now = Instant::now();
-    let single = Sender::Thread { is_single_message: true };
-    let mut preemptions = (100..).step_by(100);
-    let mut round = || {
-        let mut bytes = 0;
-        let decisions = [0; 4].map(|_| {
-            now += 4 * WRITE;
-            bytes += 100;
-            let decision =
-                policy.who_writes(single, bytes, now, &mut rate, || preemptions.next().unwrap_or_default());
-            if decision == Write::Here {
-                bytes = 0;
-            }
-            decision
-        });
-        policy.handle_notified(now);
-        decisions
-    };
-    assert_eq!(round(), [Write::Here; 4]);
-    assert!((0..1_000).map(|_| round()).skip(200).all(|it| it == [Write::ByCore; 4]));
-}
-
-#[test]
-fn quick_batches_are_gathered_into_one_write() {
-    let mut sender = Thread::new();
-    sender.until_held();
-    let batches = GATHERED_BYTES.div_ceil(BATCH);
-    for number in 2..=3 * batches {
-        assert_eq!(sender.is_held(INTERVAL, BATCH), !number.is_multiple_of(batches), "{number}");
-    }
-}
-
-#[test]
-fn a_thread_with_time_for_its_writes_writes_at_once() {
-    for (peers, pause) in [(1, 2 * WRITE), (15, 20 * WRITE)] {
-        for kind in StreamKind::ALL {
-            let mut sender = Thread::with_peers(kind, peers);
-            assert_eq!(sender.after_rounds(pause, 100), Write::Here, "{peers} {kind:?}");
-        }
-    }
-}
-
-/// With a write for each message it would fall behind: the cores write, as often as they can.
-#[test]
-fn a_thread_without_time_for_its_writes_leaves_them_to_the_cores() {
-    for kind in StreamKind::ALL {
-        let mut sender = Thread::with_peers(kind, 15);
-        assert_eq!(sender.after_rounds(10 * WRITE, 100), Write::ByCore, "{kind:?}");
-        assert_eq!(sender.after_rounds(20 * WRITE, 100), Write::Here, "it has time again");
-    }
 }
 
 /// One long write, such as one during which the thread did not run, changes little, and not permanently.
@@ -153,13 +86,6 @@ fn an_interrupted_write_does_not_leave_later_ones_to_the_cores() {
     sender.rate.write = Duration::from_secs(1);
     sender.after_rounds(3 * WRITE, 100);
     assert!((0..100).any(|_| sender.after_rounds(3 * WRITE, 100) == Write::Here));
-}
-
-#[test]
-fn single_messages_without_a_pause_are_gathered() {
-    let mut sender = Thread::new();
-    let held = (0..20_000).filter(|_| sender.is_held(INTERVAL / 50, 100)).count();
-    assert!(held > 16_000, "{held}");
 }
 
 /// Each of many peers gets few bytes in a given time, but the thread never pauses. Heartbeats do not wait.

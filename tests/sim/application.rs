@@ -1,0 +1,110 @@
+//! The application of a member or of one of its groups. It takes what its appetite allows, and tells the ledger everything.
+
+use std::cell::RefCell;
+
+use bytes::Bytes;
+use raftring::raftpb::Message;
+use raftring::{
+    Engine, Event, MemberId, Observer, Origin, PeerRequests, Priority, Raft, Responder, SnapshotStatus,
+};
+
+use crate::chance::count;
+use crate::host::index_of;
+use crate::ledger::ledger;
+use crate::load::{Topic, of_body};
+
+/// Says whether this member takes its next message of this topic.
+type Appetite = Box<dyn FnMut(usize, Topic) -> bool>;
+
+thread_local! {
+    static APPETITE: RefCell<Appetite> = RefCell::new(Box::new(|_, _| true));
+}
+
+pub(crate) fn set_appetite(takes: impl FnMut(usize, Topic) -> bool + 'static) {
+    APPETITE.set(Box::new(takes));
+}
+
+#[derive(Clone, Copy)]
+pub(crate) struct Application {
+    pub(crate) member: usize,
+    pub(crate) group: Option<u64>,
+}
+
+impl Application {
+    pub(crate) fn take(self, from: MemberId, topic: Topic, message: &Message) -> bool {
+        let takes = APPETITE.with_borrow_mut(|takes| takes(self.member, topic));
+        if takes {
+            ledger(|ledger| ledger.deliver(self.pair_from(from), Some(topic), message));
+        } else {
+            count("offers that were left", 1);
+        }
+        takes
+    }
+
+    fn take_front(self, origin: Origin, messages: &[Message]) -> usize {
+        let topic = |kind| self.group.map_or(Topic::Raft(kind), |group| Topic::Group(group, kind));
+        messages.iter().take_while(|message| self.take(origin.peer, topic(message.r#type()), message)).count()
+    }
+
+    fn pair_from(self, peer: MemberId) -> [usize; 2] {
+        [index_of(peer).expect("it is a member"), self.member]
+    }
+
+    fn pair_to(self, peer: MemberId) -> [usize; 2] {
+        [self.member, index_of(peer).expect("it is a member")]
+    }
+}
+
+impl Raft for Application {
+    fn process(&self, origin: Origin, messages: &mut Vec<Message>) {
+        let taken = self.take_front(origin, messages);
+        messages.drain(..taken);
+    }
+
+    /// The first member wants to own its messages.
+    fn process_ref(&self, origin: Origin, messages: &[Message]) -> usize {
+        if self.member == 0 { 0 } else { self.take_front(origin, messages) }
+    }
+
+    fn is_id_removed(&self, _: MemberId) -> bool {
+        false
+    }
+
+    fn report_unreachable(&self, _: MemberId) {
+        count("reports of unreachable peers", 1);
+    }
+
+    fn report_snapshot(&self, _: MemberId, _: SnapshotStatus) {}
+}
+
+impl Engine for Application {
+    fn receive(&self, from: MemberId, priority: Priority, messages: &[Bytes]) -> usize {
+        messages.iter().take_while(|body| self.take(from, Topic::Bytes(priority), &of_body(body))).count()
+    }
+
+    fn report_loss(&self, peer: MemberId, priority: Priority) {
+        ledger(|ledger| ledger.report_loss(self.pair_to(peer), priority));
+    }
+}
+
+impl PeerRequests for Application {
+    fn serve(&self, from: MemberId, body: Bytes, responder: Responder) {
+        ledger(|ledger| ledger.deliver(self.pair_from(from), None, &of_body(&body)));
+        responder.respond(body);
+    }
+}
+
+impl Observer for Application {
+    fn event(&self, event: &Event) {
+        ledger(|ledger| match *event {
+            Event::Dropped { peer, messages, reason, .. } => {
+                ledger.drops.push((self.pair_to(peer), reason, messages))
+            }
+            Event::Rejected { peer, messages, reason, .. } => {
+                ledger.rejections.push((self.pair_from(peer), reason, messages))
+            }
+            Event::Panicked { .. } => ledger.has_panicked = true,
+            _ => {}
+        });
+    }
+}

@@ -1,0 +1,120 @@
+//! Transports that communicate over a faulty network in simulated time, reproducible from a seed.
+//!
+//! Each member is a real transport with a real core (`src/simulation.rs`): admission, queues, the write policy, the codecs, the
+//! waiting lists and the reports of losses are the product's. The simulator replaces threads, clocks and sockets, and it dials with
+//! the state machines of `proto`. POSTs always fail.
+//!
+//! | file | contents |
+//! |---|---|
+//! | `chance`, `plan` | the random numbers of a run, and the settings that they decide |
+//! | `wire` | connections and their faults |
+//! | `host`, `stream`, `node` | the handshakes of one member |
+//! | `load`, `application` | the messages, and who takes them |
+//! | `ledger` | what became of each message, and the checks of the delivery contract |
+//! | `world` | the members, and the order of their turns |
+//! | `run` | a random run, and the checks of its recovery |
+//! | `scenarios/` | short runs with exact results, which notice each rule that is switched off |
+//!
+//! `RAFTRING_SIM_SEEDS` is a number of seeds, or a range such as `17..20`. `RAFTRING_SIM_PRINT=1` prints the steps.
+
+mod application;
+mod chance;
+mod host;
+mod ledger;
+mod load;
+mod node;
+mod plan;
+mod run;
+mod scenarios;
+mod stream;
+mod wire;
+mod world;
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Mutex;
+use std::thread;
+
+use self::chance::Tally;
+use self::plan::Plan;
+
+/// What must have happened in a thousand seeds.
+const COVERED: &str = "reset, closed by a middlebox, half open, paused, flipped bit, short reads and writes, restarts, bursts, \
+    refused connects, refused requests, dial timeouts, idle dials, requests with HTTP/1.0, streams, links, declined links, \
+    failed hellos, links by a retry, superseded links, replaced connections, orderly ends, broken connections, silences, \
+    slow frames, broken frames, garbled messages, delivered to Raft, delivered to groups, delivered to engines, delivered requests, \
+    failed requests, offers that were left, dropped by full queues, dropped with their connection, merged heartbeats, \
+    dropped by full waiting lists, reported gaps, reports of unreachable peers";
+
+/// The seeds that the environment selects, or else the first `count`.
+fn seeds(count: u64) -> Range<u64> {
+    let Ok(text) = std::env::var("RAFTRING_SIM_SEEDS") else { return 0..count };
+    let number =
+        |text: &str| text.parse().unwrap_or_else(|_| panic!("{text:?} is not a seed or a count of seeds"));
+    let (start, end) = text.split_once("..").unwrap_or(("0", &text));
+    number(start)..number(end)
+}
+
+/// Returns `None` if the run fails. It has a new thread, because the transport and the simulator keep state there.
+fn run_seed(seed: u64, adjust: fn(&mut Plan)) -> Option<Tally> {
+    let run = move || {
+        chance::seed(seed);
+        let mut plan = Plan::draw();
+        adjust(&mut plan);
+        run::run(plan);
+        chance::tally()
+    };
+    thread::Builder::new().name(format!("seed {seed}")).spawn(run).expect("a thread starts").join().ok()
+}
+
+/// Runs the seeds on all CPUs, and returns the sum of their tallies.
+fn run_seeds(seeds: Range<u64>) -> Tally {
+    let seeds = Mutex::new(seeds);
+    let outcomes = Mutex::new(BTreeMap::new());
+    let next_seed = || seeds.lock().expect("no panic").next();
+    thread::scope(|scope| {
+        for _ in 0..thread::available_parallelism().map_or(1, usize::from) {
+            scope.spawn(|| {
+                while let Some(seed) = next_seed() {
+                    let outcome = run_seed(seed, |_| ());
+                    outcomes.lock().expect("no panic").insert(seed, outcome);
+                }
+            });
+        }
+    });
+    let mut sum = Tally::new();
+    for (seed, outcome) in outcomes.into_inner().expect("no panic") {
+        let tally = outcome.unwrap_or_else(|| panic!("replay with RAFTRING_SIM_SEEDS={seed}..{}", seed + 1));
+        for (what, count) in tally {
+            *sum.entry(what).or_default() += count;
+        }
+    }
+    println!("{sum:#?}");
+    sum
+}
+
+#[test]
+fn members_survive_faults_of_the_wire() {
+    run_seeds(seeds(40));
+}
+
+#[test]
+#[ignore = "long"]
+fn members_meet_and_survive_every_kind_of_fault() {
+    let tally = run_seeds(seeds(1_000));
+    for what in COVERED.split(", ") {
+        assert!(tally.get(what).is_some_and(|count| *count > 0), "no run has covered {what}");
+    }
+}
+
+#[test]
+fn the_same_seed_is_the_same_run() {
+    for seed in seeds(10) {
+        assert_eq!(run_seed(seed, |_| ()), run_seed(seed, |_| ()), "seed {seed}");
+    }
+}
+
+#[test]
+fn members_that_never_retry_a_link_are_noticed() {
+    assert!((0..100).any(|seed| run_seed(seed, |plan| plan.keeps_streams = [true; 3]).is_none()));
+}

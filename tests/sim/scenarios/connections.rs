@@ -1,0 +1,73 @@
+//! What happens when a connection is idle, breaks, stalls or ends in order.
+
+use raftring::{DropReason, StreamKind};
+
+use super::{APPEND, PROPOSAL, connected, delivered, settle, written};
+use crate::chance::{ms, tally};
+use crate::ledger::ledger;
+use crate::plan::Plan;
+use crate::wire::Fault;
+use crate::world::World;
+
+/// Member 0 has links to member 1, and etcd's streams to member 2.
+fn start() -> World {
+    let lacks_links = [false, false, true];
+    connected(Plan {
+        has_third_member: true,
+        lacks_links,
+        socket_bytes_max: Some(64 << 10),
+        ..Plan::default()
+    })
+}
+
+fn lost() -> usize {
+    ledger(|ledger| ledger.dropped(|_, reason| reason == DropReason::StreamLost))
+}
+
+#[test]
+fn heartbeats_keep_their_interval_and_measure_round_trips() {
+    let world = start();
+    world.run_for(ms(17_000));
+    for to in [1, 2] {
+        for kind in StreamKind::ALL {
+            assert_eq!(world.stats(0, to, kind).writer.heartbeats, 10);
+        }
+        assert_eq!(
+            world.stream(0, to, StreamKind::Message).peer.round_trips().map(|it| it.count()),
+            Some(20)
+        );
+    }
+}
+
+#[test]
+fn a_closed_connection_reports_what_was_in_flight_encoded_or_queued() {
+    let world = start();
+    written(&world, StreamKind::Message).inject(Fault::Pause(ms(1_000)));
+    world.send(0, &[1], PROPOSAL, 5, 100);
+    world.send(0, &[1], PROPOSAL, 30, 100_000);
+    world.run_for(ms(10));
+    written(&world, StreamKind::Message).inject(Fault::Reset);
+    settle(&world);
+    assert_eq!(lost(), 30, "the kernel has accepted the first five");
+    assert!(tally()["reports of unreachable peers"] > 0);
+}
+
+#[test]
+fn a_stalled_write_and_a_silent_stream_close_after_five_seconds() {
+    let world = start();
+    world.stream(0, 2, StreamKind::Msgapp).written().expect("it is up").inject(Fault::Pause(ms(60_000)));
+    world.send(0, &[2], APPEND, 1, 100_000);
+    world.run_for(ms(4_700));
+    assert!(lost() == 0 && !tally().contains_key("silences"));
+    world.run_for(ms(400));
+    assert!(lost() == 1 && tally()["silences"] == 1);
+}
+
+#[test]
+fn a_stop_writes_what_is_encoded_and_ends_each_stream_in_order() {
+    let world = start();
+    world.send(0, &[1, 2], APPEND, 3, 100_000);
+    world.on_core(0, || world.nodes[0].stop());
+    world.run_for(ms(50));
+    assert_eq!([delivered(APPEND), tally()["orderly ends"]], [6, 4]);
+}
