@@ -348,6 +348,8 @@ pub(crate) enum Rule {
     CopyIsNoWitness,
     /// A replica installs no snapshot of one that differs, and a copy counts as different once its source does.
     DoubtTravelsWithState,
+    /// A source that misses a check differs if its copy is outvoted there.
+    SourceSharesDoubt,
     /// A replica that its shard had at a verdict, a choice or a recovery is never deleted.
     DoubtedReplicaIsKept,
     /// A rebalance moves no further replica of a shard while its last copy may have a difference that is not found yet.

@@ -5,7 +5,7 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Mutex;
 
 use raftring_member::status_report::Report;
-use raftring_member::tally::{Ruling, Witness, tally};
+use raftring_member::tally::{Ruling, Witness, doubted_sources, tally};
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -42,6 +42,9 @@ struct Verdict {
     /// The replicas with those digests, by the URLs of their members.
     #[serde(skip)]
     replicas: BTreeMap<String, (Witness, Ruling)>,
+    /// The ids of further replicas that differ, although they were not compared.
+    #[serde(skip)]
+    doubted_sources: BTreeSet<u64>,
 }
 
 /// A digest, with the URL of its member and the index at which that member has applied the check.
@@ -276,7 +279,8 @@ fn store(
                     .filter_map(|(_, (it, _))| it.id),
             )
         };
-        let order = json!({"call": "judge", "shard": shard, "index": index, "different": ids(true), "equal": ids(false)});
+        let different = [ids(true), Vec::from_iter(verdict.doubted_sources.iter().copied())].concat();
+        let order = json!({"call": "judge", "shard": shard, "index": index, "different": different, "equal": ids(false)});
         return send(client, survey, None, &order);
     }
     let mark = |url: &&String| {
@@ -305,6 +309,7 @@ impl Verdict {
         }
         let witnesses = Vec::from_iter(found.iter().map(|it| it.witness.clone()));
         let rulings = tally(&witnesses, has_asked_all && self.unchecked.is_empty());
+        self.doubted_sources = doubted_sources(&witnesses, &rulings);
         for (Found { url, witness, .. }, ruling) in found.into_iter().zip(rulings) {
             self.digests.insert(url.clone(), witness.digest.clone());
             self.replicas.insert(url, (witness, ruling));

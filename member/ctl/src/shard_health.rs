@@ -121,7 +121,7 @@ impl<'a> ShardHealth<'a> {
         self.reports.iter().filter(|(_, shards)| !shards.kept.is_empty()).map(|(url, shards)| {
             let describe = |(name, bytes): &(String, u64)| format!("{name} ({})", HumanBytes(*bytes));
             format!(
-                "{url} keeps former replicas, and their rows in a shared database: {}; once you know that the right state \
+                "{url} keeps former replicas: {}, not counting their rows in a shared database; once you know that the right state \
                  serves, run `rm -r {}` in its data directory, and likewise for any others",
                 short_names(&Vec::from_iter(shards.kept.iter().map(describe))),
                 shards.kept[0].0

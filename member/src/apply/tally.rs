@@ -4,7 +4,7 @@
 //! say while it agrees with a source that differs, and is never a majority alone. It is *independent* again once it disagrees with
 //! its source, or once a check has compared all replicas and found it right.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::rules::Rule;
 
@@ -48,6 +48,17 @@ pub fn tally(witnesses: &[Witness], is_complete: bool) -> Vec<Ruling> {
         }
     };
     witnesses.iter().map(rule_on).collect()
+}
+
+/// Returns the ids of the replicas that have missed the check, and differ nevertheless: a copy of each has just been outvoted. Such
+/// a source would otherwise return as the only replica with a say.
+pub fn doubted_sources(witnesses: &[Witness], rulings: &[Ruling]) -> BTreeSet<u64> {
+    let is_contradicted =
+        |copy: &Witness| witnesses.iter().any(|it| !it.is_marked && it.digest != copy.digest);
+    let outvoted = witnesses.iter().zip(rulings).filter(|(it, ruling)| ruling.is_outvoted && !it.is_marked);
+    let copies =
+        outvoted.map(|(it, _)| it).filter(|it| is_contradicted(it) && source_of(it, witnesses).is_none());
+    copies.filter_map(|it| it.source).filter(|&id| id != 0 && Rule::SourceSharesDoubt.holds()).collect()
 }
 
 fn source_of<'a>(copy: &Witness, witnesses: &'a [Witness]) -> Option<&'a Witness> {
@@ -137,6 +148,18 @@ mod tests {
         assert_eq!(ruled("x y y1", false, |it| it.is_vouched), [3]);
         assert_eq!(ruled("x x x1", true, |it| it.is_vouched), [3]);
         assert!(ruled("x x1", false, |it| it.is_vouched).is_empty());
+    }
+
+    #[test]
+    fn an_absent_source_differs_with_its_copy() {
+        let doubted = |is_other_marked| {
+            let other = Witness { id: Some(2), digest: "y".into(), is_marked: is_other_marked, source: None };
+            let witnesses =
+                [other, Witness { id: Some(3), digest: "x".into(), is_marked: false, source: Some(1) }];
+            Vec::from_iter(doubted_sources(&witnesses, &tally(&witnesses, false)))
+        };
+        assert_eq!(doubted(false), [1]);
+        assert!(doubted(true).is_empty(), "the operator may have chosen the source");
     }
 
     #[test]

@@ -167,15 +167,15 @@ fn continues_behind_begin(line: &str) -> bool {
 /// The first byte of everything in DER format.
 const SEQUENCE: u8 = 0x30;
 
-const NO_PATH: &str = "no such file exists. The value is not shown, because it may be a private key: \
+const NO_PATH: &str = "no such file exists. The value is not shown, because it may be a private key or a token: \
     give the path of a PEM file, and not its text";
 
 /// The longest extension of a file's name, such as `pkcs12`.
 const EXTENSION_BYTES_MAX: usize = 6;
 
-/// The longest path of a missing file that is shown although nothing says that it is a path. A private key in Base64
-/// is at least 64 bytes long.
-const BARE_PATH_BYTES_MAX: usize = 63;
+/// The longest path of a missing file that is shown although nothing says that it is a path. A private key is longer, and so is a
+/// token of `raftring-member`.
+const BARE_PATH_BYTES_MAX: usize = 15;
 
 /// False if the setting may have a key in place of a path, as PEM or in Base64. Neither has a dot.
 fn is_safe_to_show(path: &Path) -> bool {

@@ -9,7 +9,7 @@ use super::losses::{Death, Permit};
 use super::run::Shape;
 use super::state::ShardList;
 use crate::apply::checks::Verdict;
-use crate::apply::tally::{Ruling, Witness, tally};
+use crate::apply::tally::{Ruling, Witness, doubted_sources, tally};
 use crate::disk::Dir as _;
 use crate::limits::Limits;
 use crate::rules::Rule;
@@ -63,7 +63,9 @@ fn run(seed: u64, counts: &mut Counts) -> Result<(), Broken> {
         world.begin_upheaval(upheaval)?;
 
         let is_blind = world.random(3) == 0;
-        world.check_digests()?;
+        let homes = world.homes_of(0);
+        let missed = (world.random(3) == 0).then(|| world.draw(&homes));
+        world.check_digests_without(missed)?;
         for _ in 0..world.random(4) {
             let pause_max = world.draw(&[10 * MS, 300 * MS, 3 * SECOND]);
             let pause = world.random(pause_max);
@@ -167,6 +169,11 @@ impl World<'_> {
 
     /// Does what `raftring-ctl check 0` does. The digest of a replica is its flaw.
     pub(super) fn check_digests(&mut self) -> Result<(), Broken> {
+        self.check_digests_without(None)
+    }
+
+    /// The machine `missed` does not respond to the command.
+    fn check_digests_without(&mut self, missed: Option<usize>) -> Result<(), Broken> {
         let progress_at = |world: &Self, at: usize| {
             let info = world.machines[at].app.member()?.registry.replica(0);
             info.running().filter(|_| info.votes()).map(|(id, view)| (id, view.progress.clone()))
@@ -185,7 +192,7 @@ impl World<'_> {
         let mut witnesses = Vec::new();
         for ((at, (id, progress)), source) in replicas.into_iter().zip(sources) {
             let has_applied = progress.write_index() >= index && progress.checks.marks().source == source;
-            let Some(flaw) = self.flaw_at(at).filter(|_| has_applied) else { continue };
+            let Some(flaw) = self.flaw_at(at).filter(|_| has_applied && Some(at) != missed) else { continue };
             let is_marked = progress.checks.difference().is_some();
             witnesses.push(Witness { id: Some(id.0), digest: flaw.to_string(), is_marked, source });
             compared.push(progress);
@@ -198,17 +205,19 @@ impl World<'_> {
                 progress.checks.vouch(ReplicaId(source));
             }
         }
-        self.store_verdict(index, &Vec::from_iter(witnesses.into_iter().zip(rulings)))
+        let different = doubted_sources(&witnesses, &rulings).into_iter().map(ReplicaId).collect();
+        let verdict = Verdict { index, different, equal: Vec::new() };
+        self.store_verdict(verdict, &Vec::from_iter(witnesses.into_iter().zip(rulings)))
     }
 
-    fn store_verdict(&mut self, index: u64, replicas: &[(Witness, Ruling)]) -> Result<(), Broken> {
+    /// Adds the compared replicas to the verdict.
+    fn store_verdict(&mut self, mut verdict: Verdict, replicas: &[(Witness, Ruling)]) -> Result<(), Broken> {
         let changes = |(witness, ruling): &(Witness, Ruling)| {
             ruling.is_cleared || ruling.is_outvoted && !witness.is_marked
         };
         if !replicas.iter().any(changes) {
             return Ok(());
         }
-        let mut verdict = Verdict { index, ..Verdict::default() };
         for (witness, ruling) in replicas.iter().filter(|it| !it.0.is_marked || changes(it)) {
             let list = if ruling.is_outvoted { &mut verdict.different } else { &mut verdict.equal };
             list.extend(witness.id.map(ReplicaId));
@@ -257,7 +266,7 @@ fn the_right_state_outlasts_any_verdict_and_choice() {
 
 /// Each rule with a seed that notices it.
 const RULES: [(Rule, u64); 3] =
-    [(Rule::CopyIsNoWitness, 0), (Rule::DoubtTravelsWithState, 0), (Rule::DoubtedReplicaIsKept, 0)];
+    [(Rule::CopyIsNoWitness, 18), (Rule::SourceSharesDoubt, 217), (Rule::DoubtedReplicaIsKept, 6)];
 
 #[test]
 #[ignore = "long"]

@@ -84,8 +84,11 @@ fn no_setting_or_flag_of_any_program_prints_a_secret() {
             let wrong = format!("{token} x");
             refusal(command.env("RAFTRING_TOKEN", &wrong).env("KV_ADMIN_TOKEN", &wrong));
         }
-        for flag in ["--token", "--token-file"] {
+        for flag in ["--token", "--token-file", "--key"] {
             let [.., mut ctl] = members_and_ctl(&cluster);
+            if flag == "--key" {
+                ctl.env("RAFTRING_CERT", file);
+            }
             refusal(ctl.args([flag, &token]));
         }
     }
