@@ -1,66 +1,96 @@
-//! A Raft engine with its own messages: member 1 sends a heartbeat and a snapshot to member 2.
+//! An engine with its own messages, on its own thread: member 1 copies the writes of a client to member 2.
 
-use std::{error::Error, sync::mpsc, thread, time::Duration};
+use std::time::{Duration, Instant};
+use std::{error::Error, sync::mpsc, thread};
 
-use raftring::{Bytes, Config, Cores, CoresConfig, Listen, MemberId, Priority, SendError, Transport};
+use raftring::{Config, Input, Inputs, Listen, Peers, Priority};
 
-#[derive(Debug, serde::Deserialize, serde::Serialize)]
+#[derive(serde::Deserialize, serde::Serialize)]
 enum Message {
-    Heartbeat { term: u64 },
-    InstallSnapshot { size: usize, offset: usize, chunk: Vec<u8> },
+    Append { index: usize, entry: String },
+    Ack { length: usize },
 }
 
-fn start(cores: &Cores, id: u64) -> Result<(Transport, mpsc::Receiver<Message>), Box<dyn Error>> {
-    let mut config = Config::new(id, 0x1000); // a member of cluster 0x1000
-    config.listen = Listen::Address("127.0.0.1:0".parse()?);
-    let (inbox, received) = mpsc::sync_channel(100);
-    // This runs on an I/O thread and must not block. It returns how many messages it took, and gets the rest again.
-    let receive = move |_from: MemberId, _: Priority, batch: &[Bytes]| {
-        let decoded = batch.iter().map(|bytes| postcard::from_bytes(bytes).ok());
-        // A message that does not decode counts as taken, because it would block all later ones.
-        decoded.map_while(|message| message.map_or(Some(()), |it| inbox.try_send(it).ok())).count()
-    };
-    Ok((Transport::start_engine(config, cores, receive)?, received))
+/// A client's entry, and where the engine reports that the follower has it.
+type Write = (String, mpsc::Sender<()>);
+
+fn send(peers: &Peers, to: u64, message: &Message) -> bool {
+    peers.try_send(to, Priority::Bulk, postcard::to_stdvec(message).expect("it serializes")).is_ok()
 }
 
-fn send(transport: &Transport, to: u64, priority: Priority, message: &Message) -> Result<(), SendError> {
-    transport.send_bytes(to, priority, postcard::to_stdvec(message).expect("it serializes"))
-}
-
-/// A snapshot travels in chunks, as fast as its receiver takes them.
-fn send_snapshot(transport: &Transport, to: u64, state: &[u8]) -> Result<(), SendError> {
-    for (offset, chunk) in (0..).step_by(64 << 10).zip(state.chunks(64 << 10)) {
-        let message = Message::InstallSnapshot { size: state.len(), offset, chunk: chunk.to_vec() };
-        loop {
-            match send(transport, to, Priority::Bulk, &message) {
-                Err(SendError::Full) => thread::sleep(Duration::from_millis(10)),
-                result => break result?,
+fn lead(peers: &Peers, mut inputs: Inputs<Write>) {
+    let mut log: Vec<Write> = Vec::new();
+    let mut sent = 0;
+    let mut acked = 0;
+    let mut tick = Instant::now();
+    loop {
+        // This call reads the connections. When no input is left, it writes what was sent.
+        match inputs.receive(tick) {
+            None => tick = Instant::now() + Duration::from_millis(100), // tick your Raft here
+            Some(Input::Local(write)) => log.push(write),
+            Some(Input::Message { bytes, .. }) => {
+                if let Ok(Message::Ack { length }) = postcard::from_bytes(&bytes) {
+                    for (_, client) in log.iter().take(length).skip(acked) {
+                        let _ = client.send(()); // it may have given up
+                    }
+                    acked = acked.max(length);
+                }
             }
+            // The last messages on the former connection may be lost.
+            Some(Input::Connected { priority: Priority::Bulk, .. }) => sent = acked,
+            Some(Input::Stopped) => return,
+            Some(_) => {}
+        }
+        // After a refusal, `Connected` or `Room` brings the loop here again.
+        while let Some((entry, _)) = log.get(sent)
+            && send(peers, 2, &Message::Append { index: sent, entry: entry.clone() })
+        {
+            sent += 1;
         }
     }
-    Ok(())
+}
+
+fn follow(peers: &Peers, mut inputs: Inputs) {
+    let mut log = Vec::new();
+    loop {
+        match inputs.receive(None) {
+            Some(Input::Message { from, bytes, .. }) => {
+                if let Ok(Message::Append { index, entry }) = postcard::from_bytes(&bytes) {
+                    if index == log.len() {
+                        log.push(entry);
+                    }
+                    send(peers, from.0, &Message::Ack { length: log.len() });
+                }
+            }
+            Some(Input::Stopped) => return,
+            _ => {}
+        }
+    }
+}
+
+fn config(id: u64) -> Result<Config, Box<dyn Error>> {
+    let mut config = Config::new(id, 0x1000); // a member of cluster 0x1000
+    config.listen = Listen::Address("127.0.0.1:0".parse()?);
+    Ok(config)
 }
 
 fn main() -> Result<(), Box<dyn Error>> {
-    let cores = Cores::start(&CoresConfig::unpinned(1))?; // one I/O thread
-    let ((one, _), (two, received)) = (start(&cores, 1)?, start(&cores, 2)?);
-    one.add_peer(2, [format!("http://{}", two.local_addrs()[0])])?;
-    two.add_peer(1, [format!("http://{}", one.local_addrs()[0])])?;
-    for priority in [Priority::Urgent, Priority::Bulk] {
-        one.until_linked(2, priority.into()).wait(Duration::from_secs(60))?; // a server need not wait
-    }
-    send(&one, 2, Priority::Urgent, &Message::Heartbeat { term: 1 })?;
-    println!("member 2 received {:?}", received.recv()?);
+    let (one, inputs_of_one) = Inputs::start(config(1)?)?;
+    let (two, inputs_of_two) = Inputs::start(config(2)?)?;
+    let transports = [one.transport().clone(), two.transport().clone()];
+    transports[0].add_peer(2, [format!("http://{}", transports[1].local_addrs()[0])])?;
+    transports[1].add_peer(1, [format!("http://{}", transports[0].local_addrs()[0])])?;
+    let writes = inputs_of_one.sender();
+    thread::spawn(move || lead(&one, inputs_of_one));
+    thread::spawn(move || follow(&two, inputs_of_two));
 
-    let sender = thread::spawn(move || send_snapshot(&one, 2, &vec![7; 1_000_000]));
-    let mut state = Vec::new();
-    while let Message::InstallSnapshot { size, offset, chunk } = received.recv()? {
-        assert_eq!(offset, state.len(), "after a gap, a server asks its leader to send the rest again");
-        state.extend(chunk);
-        if state.len() == size {
-            break;
-        }
+    let (client, replies) = mpsc::channel();
+    for number in 0..1_000 {
+        writes.try_send((format!("entry {number}"), client.clone()))?;
     }
-    println!("member 2 received a snapshot of {} bytes", state.len());
-    Ok(sender.join().expect("no panic")?)
+    println!("member 2 has {} entries", replies.iter().take(1_000).count());
+    for transport in transports {
+        assert!(transport.stop().wait(Duration::from_secs(60)));
+    }
+    Ok(())
 }

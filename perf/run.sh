@@ -17,7 +17,7 @@
 #   perf/run.sh goals                  the performance goals, measured on this machine
 #   perf/run.sh compare --suite full   every load; flags as in `perf/run.sh compare --help`
 #   perf/run.sh push|rtt|load|floor    a single run, with its own flags
-#   perf/run.sh engine                 a server of three processes with single messages; `compare -- engine` adds blocking TCP
+#   perf/run.sh engine                 a server of three processes with single messages; `compare -- engine` adds plain TCP
 #   perf/run.sh snapshot               a snapshot of 4 GiB: speed, memory, latency of heartbeats
 #   perf/run.sh black-hole             the effect of one unresponsive follower on seven others
 #   perf/run.sh member                 raftring-member as a library beside dragonboat and hashicorp/raft, with 3, 5 and 9

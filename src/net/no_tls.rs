@@ -27,6 +27,10 @@ impl Never {
         Err(TlsFileError { setting: "tls", file: None, advice })
     }
 
+    pub(crate) fn load_for_member(settings: &Tls) -> Result<Self, TlsFileError> {
+        Self::load(settings)
+    }
+
     pub(crate) fn have_files_changed(&self) -> bool {
         match self.0 {}
     }

@@ -171,7 +171,8 @@ fn code_in_documents_is_that_of_an_example() {
         "member/examples/redis/src/store.rs",
     ]);
     assert_tidy(&documents::excerpts(of("docs/member/shards.md"), &sharded));
-    let programs = either(&["examples/own_messages.rs", "examples/three_nodes.rs"]);
+    let programs =
+        either(&["examples/own_messages.rs", "examples/own_messages_on_tokio.rs", "examples/three_nodes.rs"]);
     assert_tidy(&documents::excerpts(integration, &programs));
     let openraft = either(&["openraft/examples/server/mod.rs", "openraft/examples/map/mod.rs"]);
     assert_tidy(&documents::excerpts(of("docs/transport/openraft.md"), &openraft));

@@ -15,7 +15,7 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use super::suite::Case;
 use crate::cli::{DEFAULT_DURATION, DEFAULT_WARMUP, DriverName};
-use crate::engine::BLOCKING_TCP;
+use crate::engine::{BASELINES, Baseline};
 use crate::machine::Machine;
 use crate::quantity::duration;
 use crate::results::origin::Origin;
@@ -83,12 +83,12 @@ impl Program {
         Ok(Self { name: OWN_NAME.to_owned(), path, flags: Vec::new() })
     }
 
-    /// The baseline of `engine`, which is a flag of this program.
+    /// A baseline of `engine`, which is a flag of this program.
     ///
     /// # Errors
     /// If the path of this program cannot be determined.
-    pub fn blocking_tcp() -> Result<Self> {
-        Ok(Self { name: BLOCKING_TCP.to_owned(), flags: vec!["--blocking".to_owned()], ..Self::this()? })
+    pub fn of_engine(baseline: &Baseline) -> Result<Self> {
+        Ok(Self { name: baseline.name.to_owned(), flags: vec![baseline.flag.to_owned()], ..Self::this()? })
     }
 
     /// A competitor, named after its file.
@@ -122,12 +122,15 @@ impl Program {
         arguments
     }
 
-    /// Whether it has the subcommand of `case`. The program for etcd's rafthttp has no `load`. Only raftring and blocking TCP have
-    /// `engine`, and blocking TCP has nothing else.
+    /// Whether it has the subcommand of `case`. The program for etcd's rafthttp has no `load`. Only raftring and the
+    /// baselines of `engine` have that load, and those have nothing else.
     #[must_use]
     pub fn has(&self, case: &Case) -> bool {
-        if case.is_engine() || self.name == BLOCKING_TCP {
-            return case.is_engine() && [OWN_NAME, BLOCKING_TCP].contains(&self.name.as_str());
+        if let Some(baseline) = BASELINES.iter().find(|baseline| baseline.name == self.name) {
+            return case.is_compared_with(baseline);
+        }
+        if case.is_engine() {
+            return self.name == OWN_NAME;
         }
         self.name != RAFTHTTP || case.flags.first().is_none_or(|command| command != "load")
     }

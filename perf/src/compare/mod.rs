@@ -21,7 +21,7 @@ use std::time::Instant;
 use anyhow::{Context, Result, bail, ensure};
 
 use crate::cli::{CompareArgs, Suite};
-use crate::engine::BLOCKING_TCP;
+use crate::engine::{BASELINES, BLOCKING_TCP};
 use crate::output::Output;
 use crate::progress::Progress;
 use crate::results::report::{self, Report, RunName};
@@ -118,8 +118,12 @@ impl<'a> Comparison<'a> {
             );
         }
         let is_compared = !args.turns.rivals.is_empty() || !args.load.is_empty();
-        if is_compared && loads.iter().any(Case::is_engine) {
-            programs.push(Program::blocking_tcp()?);
+        for baseline in &BASELINES {
+            // A suite has only the usual baseline.
+            let is_wanted = baseline.name == BLOCKING_TCP || !args.load.is_empty();
+            if is_compared && is_wanted && loads.iter().any(|load| load.is_compared_with(baseline)) {
+                programs.push(Program::of_engine(baseline)?);
+            }
         }
         let cases = floors.iter().cloned().chain(loads).collect();
         Ok(Self {

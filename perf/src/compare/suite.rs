@@ -31,6 +31,12 @@ impl Case {
         self.flags.first().is_some_and(|command| command == engine::COMMAND)
     }
 
+    /// True if this is the load `engine`, with a design that fits the baseline.
+    #[must_use]
+    pub fn is_compared_with(&self, baseline: &engine::Baseline) -> bool {
+        self.is_engine() && baseline.designs.contains(&engine::Design::of(&self.flags))
+    }
+
     /// If the rate is a share, as in `--rate 5%`: that share, and the name of the load whose result it is a share of.
     #[must_use]
     pub fn share(&self) -> Option<(f64, String)> {

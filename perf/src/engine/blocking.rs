@@ -1,74 +1,50 @@
 //! The baseline that people write by hand: blocking sockets, with a thread for each peer and direction.
 //!
-//! It is tuned. A writer flushes only when its channel is empty, and a reader has a buffer. Both directions share one connection,
-//! so responses carry TCP's acknowledgements. Nagle's algorithm and pacing are off.
+//! It is tuned. A writer flushes only when its channel is empty, and a reader has a buffer.
 
-use std::collections::BTreeMap;
-use std::io::{self, BufReader, BufWriter, Read, Write};
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::io::{self, Read, Write};
+use std::net::TcpStream;
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::thread;
 
 use anyhow::{Context, Result};
-use raftring::Driver;
 
-use super::member::{Input, LEADER, Network, Peer, decode, encode};
-use crate::measure::floor::link;
+use super::framing::{Received, place_of, put};
+use super::member::{Input, Network, Peer, encode};
 
-const BUFFER_BYTES: usize = 64 << 10;
-
-/// The channels of the writers, by peer.
-struct Blocking(BTreeMap<u64, Sender<Vec<u8>>>);
-
-/// The leader dials. The threads end with their connection, and the load notices the missing messages.
-pub(super) fn connect(
-    own: &Peer<TcpListener>,
-    peers: &[Peer<SocketAddr>],
-    inbox: &Sender<Input>,
-) -> Result<Box<dyn Network>> {
-    let mut writers = BTreeMap::new();
-    for &Peer { id, at } in peers {
-        let socket = if own.id == LEADER { link::dial(at)? } else { own.at.accept()?.0 };
-        socket.set_nodelay(true)?;
-        let (reading, inbox) = (socket.try_clone()?, inbox.clone());
+/// The threads end with their connection, and the load notices the missing messages.
+pub(super) fn start(sockets: Vec<Peer<TcpStream>>) -> Result<Network> {
+    let (inbox, inputs) = mpsc::channel();
+    let mut writers = Vec::new();
+    for Peer { id, at: socket } in sockets {
+        let reading = socket.try_clone()?;
+        let inbox = inbox.clone();
         thread::spawn(move || read(id, reading, &inbox));
         let (writer, messages) = mpsc::channel();
         thread::spawn(move || write(socket, &messages));
-        writers.insert(id, writer);
+        writers.push(writer);
     }
-    Ok(Box::new(Blocking(writers)))
+    let send =
+        move |to, index| writers[place_of(to)].send(encode(to, index)).context("a connection has closed");
+    Ok(Network::with_channel((inbox, inputs), send, None))
 }
 
-impl Network for Blocking {
-    fn send(&self, to: u64, index: u64) -> Result<()> {
-        self.0[&to].send(encode(to, index)).context("a connection has closed")
-    }
-
-    fn driver(&self) -> Option<Driver> {
-        None
-    }
-}
-
-fn write(socket: TcpStream, messages: &Receiver<Vec<u8>>) -> io::Result<()> {
-    let mut socket = BufWriter::with_capacity(BUFFER_BYTES, socket);
+fn write(mut socket: TcpStream, messages: &Receiver<Vec<u8>>) -> io::Result<()> {
+    let mut bytes = Vec::new();
     for first in messages {
         for message in [first].into_iter().chain(messages.try_iter()) {
-            socket.write_all(&(message.len() as u16).to_le_bytes())?;
-            socket.write_all(&message)?;
+            put(&message, &mut bytes);
         }
-        socket.flush()?;
+        socket.write_all(&bytes)?;
+        bytes.clear();
     }
     Ok(())
 }
 
-fn read(from: u64, socket: TcpStream, inbox: &Sender<Input>) -> Result<()> {
-    let mut socket = BufReader::with_capacity(BUFFER_BYTES, socket);
-    let mut message = Vec::new();
+fn read(from: u64, mut socket: TcpStream, inbox: &Sender<Input>) -> Result<()> {
+    let mut received = Received::new(from);
     loop {
-        let mut length = [0; 2];
-        socket.read_exact(&mut length)?;
-        message.resize(u16::from_le_bytes(length).into(), 0);
-        socket.read_exact(&mut message)?;
-        inbox.send(decode(from, &message))?;
+        let count = socket.read(received.room())?;
+        received.decode(count, |input| Ok(inbox.send(input)?))?;
     }
 }

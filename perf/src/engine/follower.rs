@@ -6,12 +6,11 @@
 use std::io::{BufRead, BufReader, Write, stdin, stdout};
 use std::net::SocketAddr;
 use std::process::{self, Child, ChildStdout, Command, Stdio};
-use std::sync::mpsc;
 use std::{env, thread};
 
 use anyhow::{Context, Result};
 
-use super::member::{self, LEADER, Peer};
+use super::member::{Engine, LEADER, Peer};
 use super::{EngineArgs, connect};
 use crate::measure::clock::cpu_ns;
 use crate::measure::floor::link;
@@ -78,9 +77,12 @@ pub(super) fn run(args: &EngineArgs, id: u64) -> Result<()> {
     writeln!(stdout(), "{}", own.at.local_addr()?)?;
     let args = args.clone();
     thread::spawn(move || {
-        let (inbox, inputs) = mpsc::channel();
-        let network = connect(&args, own, &[leader], &inbox);
-        if let Err(error) = network.and_then(|network| member::follow(&*network, &inputs, args.work)) {
+        let follow = || {
+            let runtime = args.runtime()?;
+            let network = connect(&args, runtime.as_ref(), own, &[leader])?;
+            (network.run)(Engine::follower(args.work))
+        };
+        if let Err(error) = follow() {
             output::complain(&format!("follower {id}"), format_args!("{error:#}"));
             process::exit(1);
         }

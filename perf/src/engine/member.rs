@@ -1,10 +1,11 @@
-//! The engine thread of a member, which is the same with every network.
+//! The engine of a member, which is the same with every network.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
 use raftring::Driver;
 
 pub(super) const LEADER: u64 = 1;
@@ -31,11 +32,38 @@ pub(super) enum Input {
     Stop,
 }
 
-pub(super) trait Network: Send {
-    /// Sends the append with this index to a follower, or its ack to the leader.
-    fn send(&self, to: u64, index: u64) -> Result<()>;
+/// Passes input to the engine, from any thread.
+pub(super) type Post = Arc<dyn Fn(Input) -> Result<()> + Send + Sync>;
 
-    fn driver(&self) -> Option<Driver>;
+/// Tells a client that its request has ended.
+pub(super) type Reply = Box<dyn Fn(usize) -> Result<()> + Send>;
+
+/// The connections of a member, and the loop of its engine.
+pub(super) struct Network {
+    pub(super) post: Post,
+    /// Blocks until the engine has stopped.
+    pub(super) run: Box<dyn FnOnce(Engine) -> Result<()> + Send>,
+    pub(super) driver: Option<Driver>,
+}
+
+impl Network {
+    /// For an engine that takes all input from a channel. `send` gets the receiver and the index of an append or an ack.
+    pub(super) fn with_channel(
+        (inbox, inputs): (Sender<Input>, Receiver<Input>),
+        mut send: impl FnMut(u64, u64) -> Result<()> + Send + 'static,
+        driver: Option<Driver>,
+    ) -> Self {
+        let run = move |mut engine: Engine| {
+            while engine.step(inputs.recv()?, &mut send)? {}
+            Ok(())
+        };
+        let post = move |input| inbox.send(input).map_err(|_| has_ended());
+        Self { post: Arc::new(post), run: Box::new(run), driver }
+    }
+}
+
+pub(super) fn has_ended() -> anyhow::Error {
+    anyhow!("the engine has ended")
 }
 
 /// The bytes of a message: its index, followed by the entry unless it is an ack.
@@ -49,47 +77,70 @@ pub(super) fn decode(from: u64, bytes: &[u8]) -> Input {
     Input::Message { from, index: bytes.first_chunk().map_or(0, |index| u64::from_le_bytes(*index)) }
 }
 
-pub(super) fn lead(
-    network: &dyn Network,
-    inputs: &Receiver<Input>,
-    replies: &[Sender<()>],
+pub(super) struct Engine {
     work: Duration,
-) -> Result<()> {
-    let mut last = 0;
-    let mut acked = [0; 2];
-    let mut waiting = VecDeque::new();
-    for input in inputs {
-        spin(work);
-        match input {
-            Input::Request { client } => {
-                last += 1;
-                waiting.push_back((last, client));
-                network.send(LEADER + 1, last)?;
-                network.send(LEADER + 2, last)?;
-            }
-            Input::Message { from, index } => {
-                advance(acked.get_mut((from - LEADER - 1) as usize).context("an unknown member")?, index)?;
-                if let Some(&(first, client)) = waiting.front()
-                    && acked.iter().all(|acked| *acked >= first)
-                {
-                    waiting.pop_front();
-                    replies[client].send(()).context("a client has given up")?;
-                }
-            }
-            Input::Stop => break,
-        }
-    }
-    Ok(())
+    /// The last append that was sent or received.
+    last: u64,
+    /// `None` at a follower.
+    leader: Option<Leader>,
 }
 
-pub(super) fn follow(network: &dyn Network, inputs: &Receiver<Input>, work: Duration) -> Result<()> {
-    let mut last = 0;
-    while let Ok(Input::Message { index, .. }) = inputs.recv() {
-        spin(work);
-        advance(&mut last, index)?;
-        network.send(LEADER, index)?;
+struct Leader {
+    acked: Vec<u64>,
+    /// The requests in flight, each with its client and the number of acks that it lacks.
+    waiting: VecDeque<(usize, usize)>,
+    reply: Reply,
+}
+
+impl Engine {
+    pub(super) fn leader(followers: usize, reply: Reply, work: Duration) -> Self {
+        let leader = Leader { acked: vec![0; followers], waiting: VecDeque::new(), reply };
+        Self { work, last: 0, leader: Some(leader) }
     }
-    Ok(())
+
+    pub(super) const fn follower(work: Duration) -> Self {
+        Self { work, last: 0, leader: None }
+    }
+
+    /// Handles one input, and sends appends or acks by their receiver and index. Returns false to stop.
+    pub(super) fn step(
+        &mut self,
+        input: Input,
+        mut send: impl FnMut(u64, u64) -> Result<()>,
+    ) -> Result<bool> {
+        spin(self.work);
+        match (input, &mut self.leader) {
+            (Input::Request { client }, Some(leader)) => {
+                self.last += 1;
+                leader.waiting.push_back((client, leader.acked.len()));
+                for follower in (LEADER + 1..).take(leader.acked.len()) {
+                    send(follower, self.last)?;
+                }
+            }
+            (Input::Message { from, index }, Some(leader)) => leader.handle_ack(from, index, self.last)?,
+            (Input::Message { index, .. }, None) => {
+                advance(&mut self.last, index)?;
+                send(LEADER, index)?;
+            }
+            (Input::Stop, _) | (Input::Request { .. }, None) => return Ok(false),
+        }
+        Ok(true)
+    }
+}
+
+impl Leader {
+    fn handle_ack(&mut self, from: u64, index: u64, last: u64) -> Result<()> {
+        advance(self.acked.get_mut((from - LEADER - 1) as usize).context("an unknown member")?, index)?;
+        let first = last + 1 - self.waiting.len() as u64;
+        let (client, lacks) =
+            self.waiting.get_mut((index - first) as usize).context("an ack without an append")?;
+        *lacks -= 1;
+        if *lacks == 0 {
+            (self.reply)(*client)?;
+            self.waiting.pop_front();
+        }
+        Ok(())
+    }
 }
 
 /// Checks that every network does the same work: each message arrives once, and in order.
@@ -100,6 +151,8 @@ fn advance(last: &mut u64, index: u64) -> Result<()> {
 }
 
 fn spin(work: Duration) {
-    let began = Instant::now();
-    while began.elapsed() < work {}
+    if !work.is_zero() {
+        let began = Instant::now();
+        while began.elapsed() < work {}
+    }
 }

@@ -1,30 +1,34 @@
-//! The load `engine`: a small server with three members, each a process, and single messages.
+//! The load `engine`: a small server whose members are processes, and send single messages.
 //!
 //! ```text
-//!   client threads ──> engine thread of the leader ══ one message at a time ══> engine thread of each follower
+//!   clients ──> engine of the leader ══ one message at a time ══> engine of each follower
 //! ```
 //!
-//! A request ends when both followers have acked it. With a quorum one follower could fall behind, and its work would not count.
+//! A request ends when all followers have acked it. With a quorum one follower could fall behind, and its work would not count.
 
 mod blocking;
+mod clients;
+mod flushing;
 mod follower;
+mod framing;
 mod member;
+mod tasks;
 mod transport;
 
 use std::io::Write;
-use std::net::SocketAddr;
+use std::net::{SocketAddr, TcpListener};
 use std::path::PathBuf;
-use std::sync::mpsc::{self, Receiver, Sender};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, anyhow, ensure};
+use anyhow::{Result, anyhow, ensure};
 use clap::Args;
 use hdrhistogram::Histogram;
 use raftring::Driver;
+use tokio::runtime::Runtime;
 
 use self::follower::Follower;
-use self::member::{Input, LEADER, Network, Peer};
+use self::member::{Engine, Input, LEADER, Network, Peer};
 use crate::affinity::{self, default_cores};
 use crate::cli::{self, DEFAULT_DURATION, DEFAULT_WARMUP, DriverName};
 use crate::machine::{self, Machine};
@@ -40,8 +44,29 @@ use crate::results::result_line::ResultLine;
 /// The name of the subcommand.
 pub const COMMAND: &str = "engine";
 
-/// The name of the baseline in results.
+/// The name of the usual baseline in results.
 pub const BLOCKING_TCP: &str = "tcp-blocking";
+
+/// Hand-written TCP, which this program runs in the place of raftring.
+#[derive(Clone, Copy, Debug)]
+pub struct Baseline {
+    /// Its name in results.
+    pub name: &'static str,
+    /// The flag that selects it.
+    pub flag: &'static str,
+    /// The designs with which it is compared.
+    pub designs: &'static [Design],
+}
+
+/// All baselines.
+pub const BASELINES: [Baseline; 3] = [
+    Baseline { name: BLOCKING_TCP, flag: "--blocking", designs: &[Design::Channel, Design::Thread] },
+    Baseline { name: "tcp-tasks", flag: "--tasks", designs: &[Design::Task] },
+    Baseline { name: "tcp-flushing", flag: "--flushing", designs: &[Design::Thread, Design::Task] },
+];
+
+/// Each follower is a process.
+const FOLLOWERS_MAX: usize = 128;
 
 /// Each client is a thread, and its messages must fit into a queue with the default limits.
 const CLIENTS_MAX: usize = 1024;
@@ -52,28 +77,40 @@ const WAIT_MAX: Duration = Duration::from_secs(30);
 /// The flags of engine.
 #[derive(Args, Clone, Debug)]
 pub struct EngineArgs {
-    /// Number of clients. Each is a thread in the leader's process, with one request in flight.
+    /// Number of clients. Each is a thread or a task in the leader's process, with one request in flight.
     #[arg(long, default_value_t = 8, value_parser = count)]
     pub clients: usize,
-    /// The CPU time that an engine thread spends on each request and each message.
+    /// Number of followers.
+    #[arg(long, default_value_t = 2, value_parser = count)]
+    pub followers: usize,
+    /// Where the engine runs, and who reads its connections.
+    #[arg(long, value_enum, ignore_case = true, default_value = "channel")]
+    pub design: Design,
+    /// The CPU time that an engine spends on each request and each message.
     #[arg(long, default_value = "5us", value_name = "TIME", value_parser = duration)]
     pub work: Duration,
     /// What the members send with raftring.
     #[arg(long, value_enum, ignore_case = true, default_value = "bytes")]
     pub messages: Messages,
     /// Use blocking TCP instead of raftring, with a thread for each peer and direction.
-    #[arg(long)]
+    #[arg(long, group = "baseline")]
     pub blocking: bool,
+    /// Use tokio's TCP instead of raftring, with a task for each peer and direction.
+    #[arg(long, group = "baseline")]
+    pub tasks: bool,
+    /// Use the best design by hand instead of raftring: the engine reads its sockets, and writes when its input has drained.
+    #[arg(long, group = "baseline")]
+    pub flushing: bool,
     /// Duration of the measurement.
     #[arg(long, default_value = DEFAULT_DURATION, value_parser = duration)]
     pub duration: Duration,
     /// Duration of the warm-up before the measurement.
     #[arg(long, default_value = DEFAULT_WARMUP, value_parser = duration)]
     pub warmup: Duration,
-    /// The CPUs that all three processes share.
+    /// The CPUs that all processes share.
     #[arg(long, default_value = default_cores(), value_delimiter = ',', value_parser = cli::core)]
     pub cores: Vec<usize>,
-    /// The I/O driver; auto is io_uring if it is available, otherwise epoll.
+    /// The I/O driver; auto is io_uring if it is available, otherwise epoll. Only the design `channel` depends on it.
     #[arg(long, value_enum, ignore_case = true, default_value = "auto")]
     pub driver: DriverName,
     /// The files for the results.
@@ -85,6 +122,35 @@ pub struct EngineArgs {
     /// Run as the follower with this id. The leader starts its followers so.
     #[arg(long, hide = true)]
     pub follower: Option<u64>,
+}
+
+/// Where the engine runs, and who reads its connections.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, clap::ValueEnum)]
+pub enum Design {
+    /// On a thread, behind a channel that an I/O thread fills.
+    Channel,
+    /// On a thread, with `Inputs`.
+    Thread,
+    /// As a task on tokio, with `TokioInputs`.
+    Task,
+}
+
+impl Design {
+    /// The design that these flags of the load select.
+    #[must_use]
+    pub fn of(flags: &[String]) -> Self {
+        let words = Vec::from_iter(flags.iter().flat_map(|flag| flag.split('=')));
+        let value = words.windows(2).find(|pair| pair[0] == "--design").map(|pair| pair[1]);
+        value.and_then(|value| clap::ValueEnum::from_str(value, true).ok()).unwrap_or(Self::Channel)
+    }
+
+    const fn flags(self) -> &'static str {
+        match self {
+            Self::Channel => "",
+            Self::Thread => " --design thread",
+            Self::Task => " --design task",
+        }
+    }
 }
 
 /// What the members send with raftring.
@@ -106,6 +172,17 @@ struct Measured {
 /// Runs the load and prints its report.
 pub fn run(args: &EngineArgs) -> Result<()> {
     ensure!((1..=CLIENTS_MAX).contains(&args.clients), "--clients {}: give 1 to {CLIENTS_MAX}", args.clients);
+    let followers = args.followers;
+    ensure!((1..=FOLLOWERS_MAX).contains(&followers), "--followers {followers}: give 1 to {FOLLOWERS_MAX}");
+    for Baseline { name, flag, designs } in BASELINES {
+        ensure!(
+            name != args.program() || designs.contains(&args.design),
+            "{flag} needs{}",
+            designs[designs.len() - 1].flags()
+        );
+    }
+    let sends_bytes = args.messages == Messages::Bytes;
+    ensure!(sends_bytes || args.design == Design::Channel, "--messages raft needs --design channel");
     ensure!(!args.duration.is_zero(), "--duration 0 measures nothing: give a time such as 4s");
     affinity::check(&args.cores)?;
     affinity::stay_on(&args.cores)?;
@@ -128,74 +205,74 @@ pub fn run(args: &EngineArgs) -> Result<()> {
     out.end()
 }
 
-/// Connects a member to its peers. Their messages go to `inbox`.
+impl EngineArgs {
+    /// The name of what carries the messages.
+    fn program(&self) -> &'static str {
+        let chosen = [self.blocking, self.tasks, self.flushing];
+        BASELINES.iter().zip(chosen).find(|(_, is_chosen)| *is_chosen).map_or(OWN_NAME, |(it, _)| it.name)
+    }
+
+    /// tokio's default runtime, if the engine is a task.
+    fn runtime(&self) -> Result<Option<Runtime>> {
+        Ok((self.design == Design::Task).then(Runtime::new).transpose()?)
+    }
+}
+
+/// Connects a member to its peers.
 fn connect(
     args: &EngineArgs,
-    own: Peer<std::net::TcpListener>,
+    runtime: Option<&Runtime>,
+    own: Peer<TcpListener>,
     peers: &[Peer<SocketAddr>],
-    inbox: &Sender<Input>,
-) -> Result<Box<dyn Network>> {
-    match args.blocking {
-        true => blocking::connect(&own, peers, inbox),
-        false => transport::connect(args, own, peers, inbox),
+) -> Result<Network> {
+    let runtime = runtime.map(Runtime::handle);
+    if args.program() == OWN_NAME {
+        return match runtime {
+            Some(runtime) => transport::start_task(runtime, own, peers),
+            None if args.design == Design::Thread => transport::start_thread(own, peers),
+            None => transport::start_with_channel(args, own, peers),
+        };
+    }
+    let sockets = framing::connect(&own, peers)?;
+    match runtime {
+        Some(runtime) if args.flushing => tasks::start_flushing(runtime, sockets),
+        Some(runtime) => tasks::start_per_peer(runtime, sockets),
+        None if args.flushing => flushing::start(sockets),
+        None => blocking::start(sockets),
     }
 }
 
 fn lead(args: &EngineArgs) -> Result<Measured> {
     let listener = link::listen()?;
     let address = listener.local_addr()?;
-    let mut followers = [Follower::start(LEADER + 1, address)?, Follower::start(LEADER + 2, address)?];
-    let peers = followers.each_ref().map(Follower::peer);
-    let (inbox, inputs) = mpsc::channel();
-    let network = connect(args, Peer { id: LEADER, at: listener }, &peers, &inbox)?;
-    let driver = network.driver();
-    let (replies, receivers): (Vec<_>, Vec<_>) = (0..args.clients).map(|_| mpsc::channel()).unzip();
+    let ids = (LEADER + 1..).take(args.followers);
+    let mut followers = ids.map(|id| Follower::start(id, address)).collect::<Result<Vec<_>>>()?;
+    let peers = Vec::from_iter(followers.iter().map(Follower::peer));
+    let runtime = args.runtime()?;
+    let Network { post, run, driver } =
+        connect(args, runtime.as_ref(), Peer { id: LEADER, at: listener }, &peers)?;
+
     let opens = Instant::now() + args.warmup;
-    let closes = opens + args.duration;
-    thread::scope(|scope| {
-        let engine = scope.spawn(move || member::lead(&*network, &inputs, &replies, args.work));
-        let start = |(client, replies)| {
-            let inbox = inbox.clone();
-            scope.spawn(move || request(client, &inbox, &replies, opens..closes))
-        };
-        let clients = Vec::from_iter(receivers.into_iter().enumerate().map(start));
-        let mut cpu_ns_at = |time: Instant| {
-            thread::sleep(time.saturating_duration_since(Instant::now()));
-            Ok(cpu_ns() + followers.iter_mut().map(Follower::cpu_ns).sum::<Result<u64>>()?)
-        };
-        let cpu_ns: Result<u64> = cpu_ns_at(opens).and_then(|before| Ok(cpu_ns_at(closes)? - before));
-        let latencies = Vec::from_iter(clients.into_iter().map(join));
-        // An engine that has failed takes nothing more, and its error is the cause of the others.
-        let _ = inbox.send(Input::Stop);
-        join(engine)?;
-        let latencies = latencies.into_iter().try_fold(histogram(), |all, own| anyhow::Ok(all + own?))?;
-        Ok(Measured { latencies, cpu_ns: cpu_ns?, driver })
-    })
-}
+    let measured = opens..opens + args.duration;
+    let (reply, clients) = match &runtime {
+        Some(runtime) => clients::start_tasks(runtime.handle(), args.clients, &post, &measured),
+        None => clients::start_threads(args.clients, &post, &measured),
+    };
+    let engine = Engine::leader(args.followers, reply, args.work);
+    let engine = thread::spawn(|| run(engine));
 
-fn join<T>(thread: thread::ScopedJoinHandle<'_, Result<T>>) -> Result<T> {
-    thread.join().map_err(|_| anyhow!("a thread of the leader has panicked"))?
-}
-
-/// Sends one request after another, and returns the latencies of those that end within `measured`.
-fn request(
-    client: usize,
-    inbox: &Sender<Input>,
-    replies: &Receiver<()>,
-    measured: std::ops::Range<Instant>,
-) -> Result<Histogram<u64>> {
-    let mut latencies = histogram();
-    let mut began = Instant::now();
-    while began < measured.end {
-        inbox.send(Input::Request { client }).context("the engine has ended")?;
-        replies.recv_timeout(WAIT_MAX).context("a request got no reply: a message was lost")?;
-        let now = Instant::now();
-        if measured.contains(&now) {
-            latencies.saturating_record((now - began).as_nanos() as u64);
-        }
-        began = now;
-    }
-    Ok(latencies)
+    let mut cpu_ns_at = |time: Instant| {
+        thread::sleep(time.saturating_duration_since(Instant::now()));
+        Ok(cpu_ns() + followers.iter_mut().map(Follower::cpu_ns).sum::<Result<u64>>()?)
+    };
+    let cpu_ns: Result<u64> =
+        cpu_ns_at(measured.start).and_then(|before| Ok(cpu_ns_at(measured.end)? - before));
+    let latencies = Vec::from_iter(clients.into_iter().map(|client| client()));
+    // An engine that has failed takes nothing more, and its error is the cause of the others.
+    let _ = post(Input::Stop);
+    engine.join().map_err(|_| anyhow!("the leader's engine has panicked"))??;
+    let latencies = latencies.into_iter().try_fold(histogram(), |all, own| anyhow::Ok(all + own?))?;
+    Ok(Measured { latencies, cpu_ns: cpu_ns?, driver })
 }
 
 /// A request counts as one message.
@@ -204,10 +281,10 @@ fn report(args: &EngineArgs, Measured { latencies, cpu_ns, .. }: &Measured) -> R
     let requests = latencies.len() as f64;
     let at = |percentile| value_us(latencies, percentile);
     let result = ResultLine {
-        implementation: if args.blocking { BLOCKING_TCP } else { OWN_NAME }.to_owned(),
+        implementation: args.program().to_owned(),
         mode: COMMAND.to_owned(),
-        host: "thread".to_owned(),
-        followers: 2,
+        host: if args.design == Design::Task { "task" } else { "thread" }.to_owned(),
+        followers: args.followers as u64,
         entry_size: member::ENTRY.len() as u64,
         entries_per_message: 1,
         msgs_per_s: requests / elapsed_s,
@@ -234,6 +311,11 @@ fn report(args: &EngineArgs, Measured { latencies, cpu_ns, .. }: &Measured) -> R
         ..Report::from(result)
     };
     let messages = if args.messages == Messages::Raft { " --messages raft" } else { "" };
-    report.name_load(&format!(" --clients {} --work {}us{messages}", args.clients, args.work.as_micros()));
+    let design = args.design.flags();
+    report.name_load(&format!(
+        " --clients {} --work {}us{messages}{design}",
+        args.clients,
+        args.work.as_micros()
+    ));
     report
 }

@@ -1,46 +1,59 @@
-//! The network on raftring, as the guide sets it up: one I/O thread that is not pinned, and default settings.
+//! The networks on raftring, with default settings.
 
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
-use std::sync::mpsc::Sender;
+use std::sync::mpsc::{self, Sender};
 
 use anyhow::{Result, ensure};
 use raftring::raftpb::{Entry, Message, MessageType};
 use raftring::{
-    Bytes, Config, Cores, CoresConfig, Driver, Listen, MemberId, Origin, Priority, Raft, SnapshotStatus,
-    StreamKind, Transport,
+    Bytes, Config, Cores, CoresConfig, InputSender, Inputs, Listen, MemberId, Origin, Peers, Priority, Raft,
+    SnapshotStatus, StreamKind, TokioInputs, Transport,
 };
+use tokio::runtime::Handle;
 
-use super::member::{ENTRY, Input, LEADER, Network, Peer, decode, encode};
+use super::member::{ENTRY, Engine, Input, LEADER, Network, Peer, Post, decode, encode, has_ended};
+use super::tasks::as_task;
 use super::{EngineArgs, Messages, WAIT_MAX};
 use crate::measure::causes::Causes;
 
 const CLUSTER: u64 = 0x1000;
 
-struct OnRaftring {
-    transport: Transport,
-    messages: Messages,
-    driver: Driver,
-}
-
 /// Passes Raft messages to the engine thread.
 struct Inbox(Sender<Input>);
 
-pub(super) fn connect(
+fn config(own: Peer<TcpListener>, causes: &Causes) -> Config {
+    let mut config = Config::new(own.id, CLUSTER);
+    config.observer = causes.observer();
+    config.listen = Listen::Listener(own.at);
+    config
+}
+
+fn link(transport: &Transport, peers: &[Peer<SocketAddr>], causes: &Causes) -> Result<()> {
+    for peer in peers {
+        transport.add_peer(peer.id, [format!("http://{}", peer.at)])?;
+        causes.wait_until("the members connect", WAIT_MAX, || {
+            StreamKind::ALL.into_iter().all(|kind| transport.has_link(peer.id, kind))
+        })?;
+    }
+    Ok(())
+}
+
+/// One I/O thread that is not pinned reads, and passes the messages through a channel.
+pub(super) fn start_with_channel(
     args: &EngineArgs,
     own: Peer<TcpListener>,
     peers: &[Peer<SocketAddr>],
-    inbox: &Sender<Input>,
-) -> Result<Box<dyn Network>> {
+) -> Result<Network> {
     let mut settings = CoresConfig::unpinned(1);
     settings.driver = args.driver.driver();
     let cores = Cores::start(&settings)?;
     let causes = Causes::default();
-    let mut config = Config::new(own.id, CLUSTER);
-    config.observer = causes.observer();
-    config.listen = Listen::Listener(own.at);
-    let inbox = inbox.clone();
-    let transport = match args.messages {
+    let config = config(own, &causes);
+    let channel = mpsc::channel();
+    let inbox = channel.0.clone();
+    let messages = args.messages;
+    let transport = match messages {
         Messages::Raft => Transport::start(config, &cores, Arc::new(Inbox(inbox)))?,
         Messages::Bytes => {
             Transport::start_engine(config, &cores, move |from: MemberId, _: Priority, batch: &[Bytes]| {
@@ -48,30 +61,65 @@ pub(super) fn connect(
             })?
         }
     };
-    for peer in peers {
-        transport.add_peer(peer.id, [format!("http://{}", peer.at)])?;
-        causes.wait_until("the members connect", WAIT_MAX, || {
-            StreamKind::ALL.into_iter().all(|kind| transport.has_link(peer.id, kind))
-        })?;
-    }
-    Ok(Box::new(OnRaftring { transport, messages: args.messages, driver: cores.driver() }))
-}
-
-impl Network for OnRaftring {
-    fn send(&self, to: u64, index: u64) -> Result<()> {
-        match self.messages {
-            Messages::Bytes => self.transport.send_bytes(to, Priority::Bulk, encode(to, index))?,
+    link(&transport, peers, &causes)?;
+    let send = move |to, index| {
+        match messages {
+            Messages::Bytes => transport.send_bytes(to, Priority::Bulk, encode(to, index))?,
             Messages::Raft => {
-                let sent = self.transport.send([raft_message(self.transport.id().0, to, index)]);
+                let sent = transport.send([raft_message(transport.id().0, to, index)]);
                 ensure!(sent.dropped == 0, "the transport has dropped a message");
             }
         }
         Ok(())
-    }
+    };
+    Ok(Network::with_channel(channel, send, Some(cores.driver())))
+}
 
-    fn driver(&self) -> Option<Driver> {
-        Some(self.driver)
-    }
+pub(super) fn start_thread(own: Peer<TcpListener>, others: &[Peer<SocketAddr>]) -> Result<Network> {
+    let causes = Causes::default();
+    let (peers, mut inputs) = Inputs::start(config(own, &causes))?;
+    link(peers.transport(), others, &causes)?;
+    let post = post_to(inputs.sender());
+    let run = move |mut engine: Engine| {
+        while let Some(input) = inputs.receive(None)
+            && step(&mut engine, &peers, input)?
+        {}
+        Ok(())
+    };
+    Ok(Network { post, run: Box::new(run), driver: None })
+}
+
+pub(super) fn start_task(
+    runtime: &Handle,
+    own: Peer<TcpListener>,
+    others: &[Peer<SocketAddr>],
+) -> Result<Network> {
+    let causes = Causes::default();
+    let (peers, mut inputs) = runtime.block_on(TokioInputs::start(config(own, &causes)))?;
+    link(peers.transport(), others, &causes)?;
+    Ok(as_task(runtime, post_to(inputs.sender()), |mut engine| async move {
+        loop {
+            let input = inputs.receive().await;
+            if !step(&mut engine, &peers, input)? {
+                return Ok(());
+            }
+        }
+    }))
+}
+
+fn post_to(sender: InputSender<Input>) -> Post {
+    Arc::new(move |input| sender.try_send(input).map_err(|_| has_ended()))
+}
+
+/// Returns false to stop.
+fn step(engine: &mut Engine, peers: &Peers, input: raftring::Input<Input>) -> Result<bool> {
+    let input = match input {
+        raftring::Input::Message { from, bytes, .. } => decode(from.0, &bytes),
+        raftring::Input::Local(input) => input,
+        // The engines notice a lost message themselves.
+        _ => return Ok(true),
+    };
+    engine.step(input, |to, index| Ok(peers.try_send(to, Priority::Bulk, encode(to, index))?))
 }
 
 fn raft_message(from: u64, to: u64, index: u64) -> Message {

@@ -31,6 +31,9 @@ use crate::shared::transport::TransportShared;
 /// The list for an engine's next batch keeps room for this many messages: those of one step, if they have 8 bytes or more.
 const SPARE_BYTES_MAX: usize = 1_024;
 
+/// The most messages in one call of `Engine::receive`.
+const ENGINE_BATCH_MAX: usize = 64;
+
 pub(crate) struct Delivery {
     transport: Arc<TransportShared>,
     peer: Arc<PeerShared>,
@@ -223,11 +226,16 @@ impl Delivery {
         let Self { transport, peer, core, lists, .. } = self;
         let Some(engine) = &transport.engine else { return 0 };
         let taken = lists.offer_bytes(kind, decoded_at, batch, |messages| {
-            if delivers(peer) {
-                count_call(core.as_deref(), messages.len());
-                let count = engine.receive(peer.id, kind.into(), messages);
-                messages.drain(..count.min(messages.len()));
+            let mut taken = 0;
+            for part in messages.chunks(ENGINE_BATCH_MAX).take_while(|_| delivers(peer)) {
+                count_call(core.as_deref(), part.len());
+                let count = engine.receive(peer.id, kind.into(), part);
+                taken += count.min(part.len());
+                if count < part.len() {
+                    break;
+                }
             }
+            messages.drain(..taken);
         });
         self.count_taken(taken)
     }

@@ -56,9 +56,12 @@ fn questions(paced_by: &str) -> [(String, Vec<Question>); 5] {
         row("15 followers, owned, 16 entries", &(owned(15) + " --entries-per-message 16"), PROPOSALS),
     ]);
     let engine = vec![
-        row("requests/s of 8 clients", "engine --clients 8", MESSAGES),
-        row("requests/s of 64 clients", "engine --clients 64", MESSAGES),
-        row("request of 1 client, p50", "engine --clients 1", P50),
+        row("requests/s of 8 clients", "engine --clients 8 --design thread", MESSAGES),
+        row("requests/s of 64 clients", "engine --clients 64 --design thread", MESSAGES),
+        row("request of 1 client, p50", "engine --clients 1 --design thread", P50),
+        row("behind a channel: 8 clients", "engine --clients 8", MESSAGES),
+        row("behind a channel: 64 clients", "engine --clients 64", MESSAGES),
+        row("behind a channel: 1 client, p50", "engine --clients 1", P50),
     ];
     let messages = vec![
         row("messages/s to 1 follower", "push", MESSAGES),
