@@ -21,7 +21,9 @@ async fn lead(peers: Peers, mut inputs: TokioInputs) {
     let mut ticks = tokio::time::interval(Duration::from_millis(100));
     loop {
         tokio::select! {
-            _ = ticks.tick() => _ = peers.try_send(2, Priority::Urgent, "heartbeat"),
+            _ = ticks.tick() => {
+                let _ = peers.try_send(2, Priority::Urgent, "heartbeat"); // it may be lost
+            }
             // This call reads the connections. What was sent is written when the task yields.
             input = inputs.receive() => match input {
                 // The engine's own task never waits for room, because it must go on reading.

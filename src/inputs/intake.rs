@@ -128,11 +128,8 @@ impl<T> TakesInput for FromPeer<'_, T> {
         self.ready.push_back(Input::Request { from: self.from, body, responder });
     }
 
-    fn takes_bytes(&self) -> bool {
+    fn take_bytes(&mut self, priority: Priority, bytes: &mut Bytes) -> bool {
+        self.ready.push_back(Input::Message { from: self.from, priority, bytes: std::mem::take(bytes) });
         true
-    }
-
-    fn take_bytes(&mut self, priority: Priority, bytes: Bytes) {
-        self.ready.push_back(Input::Message { from: self.from, priority, bytes });
     }
 }

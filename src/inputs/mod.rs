@@ -16,6 +16,7 @@ mod peers;
 #[cfg(feature = "tokio")]
 mod task;
 mod thread;
+mod yields;
 
 use bytes::Bytes;
 

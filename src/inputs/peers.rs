@@ -3,6 +3,7 @@
 use std::fmt;
 use std::mem;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::task::Waker;
 
 use bytes::Bytes;
@@ -27,7 +28,14 @@ use crate::transport::{Transport, UntilUp, send_result};
 #[derive(Clone)]
 pub struct Peers {
     transport: Transport,
-    unflushed: Arc<Mutex<Unflushed>>,
+    shared: Arc<Shared>,
+}
+
+#[derive(Default)]
+struct Shared {
+    unflushed: Mutex<Unflushed>,
+    /// A message has joined the unflushed ones of its stream.
+    has_gathered: AtomicBool,
 }
 
 #[derive(Default)]
@@ -52,7 +60,7 @@ pub(crate) enum Flusher {
 
 impl Peers {
     pub(super) fn new(transport: Transport) -> Self {
-        Self { transport, unflushed: Arc::default() }
+        Self { transport, shared: Arc::default() }
     }
 
     /// The transport: it adds and removes peers, sends requests, injects faults, has the metrics, and stops.
@@ -126,14 +134,15 @@ impl Peers {
         let result = send_result(call.send_frame(peer, message), peer, kind);
         match result {
             Ok(()) if peer.sender(kind).mark_unflushed() => self.list(peer, kind),
+            Ok(()) => self.shared.has_gathered.store(true, Relaxed),
             Err(SendError::Full) => peer.ask_for_room(kind),
-            _ => {}
+            Err(_) => {}
         }
         result
     }
 
     fn list(&self, peer: &Arc<PeerShared>, kind: StreamKind) {
-        let mut unflushed = self.unflushed.lock();
+        let mut unflushed = self.shared.unflushed.lock();
         unflushed.streams.push((Arc::clone(peer), kind));
         let flusher = match unflushed.flusher {
             Flusher::Sender => Flusher::Sender,
@@ -150,13 +159,13 @@ impl Peers {
     /// Writes what was sent, without blocking. Call this before the engine blocks elsewhere, as in `fsync`, so that the peers work
     /// meanwhile.
     pub fn flush(&self) {
-        let streams = mem::take(&mut self.unflushed.lock().streams);
+        let streams = mem::take(&mut self.shared.unflushed.lock().streams);
         self.write(&streams);
     }
 
     /// Like [`Peers::flush`]. `next` flushes the later messages.
     pub(crate) fn flush_and_leave_to(&self, next: Flusher) {
-        let mut unflushed = self.unflushed.lock();
+        let mut unflushed = self.shared.unflushed.lock();
         let streams = mem::take(&mut unflushed.streams);
         unflushed.flusher = next;
         drop(unflushed);
@@ -165,11 +174,17 @@ impl Peers {
 
     /// The engine's thread has woken up.
     pub(crate) fn leave_to_engine(&self) {
-        self.unflushed.lock().flusher = Flusher::Engine;
+        self.shared.unflushed.lock().flusher = Flusher::Engine;
+    }
+
+    /// True if a message has joined the unflushed ones since the last call.
+    #[cfg(feature = "tokio")]
+    pub(super) fn take_has_gathered(&self) -> bool {
+        self.shared.has_gathered.swap(false, Relaxed)
     }
 
     pub(crate) fn has_unflushed(&self) -> bool {
-        !self.unflushed.lock().streams.is_empty()
+        !self.shared.unflushed.lock().streams.is_empty()
     }
 
     fn write(&self, streams: &[(Arc<PeerShared>, StreamKind)]) {

@@ -15,6 +15,7 @@ use tokio::task::{self, AbortHandle};
 
 use super::intake::Intake;
 use super::peers::Flusher;
+use super::yields::TaskYields;
 use super::{Input, InputSender, Peers};
 use crate::config::Config;
 use crate::error::StartError;
@@ -83,25 +84,28 @@ impl<T: Send + 'static> TokioInputs<T> {
 
 /// The task that writes what the others have sent.
 async fn flush(peers: Peers) {
+    let mut yields = TaskYields::default();
     loop {
-        let mut has_slept = false;
-        poll_fn(|cx| {
-            if std::mem::replace(&mut has_slept, true) {
-                return Poll::Ready(());
-            }
-            peers.flush_and_leave_to(Flusher::Task(cx.waker().clone()));
-            Poll::Pending
-        })
-        .await;
-        // The other tasks that are ready may have more input for the engine.
-        if EXPERIMENT.is_multiple_of(2) {
-            task::yield_now().await;
+        suspend(|waker| peers.flush_and_leave_to(Flusher::Task(waker.clone()))).await;
+        if yields.should_yield() {
+            peers.take_has_gathered();
+            // Unlike `yield_now`, this does not wait for the runtime to look at its sockets.
+            suspend(Waker::wake_by_ref).await;
+            yields.handle_yield(peers.take_has_gathered());
         }
     }
 }
 
-static EXPERIMENT: std::sync::LazyLock<u32> =
-    std::sync::LazyLock::new(|| std::env::var("RR").map_or(0, |it| it.parse().unwrap_or(0)));
+/// Passes the task's waker to `schedule`, and returns when the task is polled again.
+async fn suspend(schedule: impl FnOnce(&Waker)) {
+    let mut schedule = Some(schedule);
+    poll_fn(|cx| {
+        let Some(schedule) = schedule.take() else { return Poll::Ready(()) };
+        schedule(cx.waker());
+        Poll::Pending
+    })
+    .await;
+}
 
 impl<T> TokioInputs<T> {
     /// A handle by which other tasks and threads add input.

@@ -13,6 +13,7 @@ use rustix::event::{EventfdFlags, Timespec, eventfd};
 
 use super::intake::Intake;
 use super::peers::Flusher;
+use super::yields::ThreadYields;
 use super::{Input, InputSender, Peers};
 use crate::config::Config;
 use crate::error::StartError;
@@ -63,6 +64,7 @@ pub struct Inputs<T = ()> {
     round_began: Instant,
     /// The last call has returned `None` for its deadline.
     has_timed_out: bool,
+    yields: ThreadYields,
 }
 
 struct Links {
@@ -93,7 +95,9 @@ impl<T: Send + 'static> Inputs<T> {
         let intake = Intake::start(config)?;
         let peers = intake.peers.clone();
         let waker = Waker::from(Arc::new(bell));
-        Ok((peers, Self { intake, links, waker, round_began: Instant::now(), has_timed_out: false }))
+        let now = Instant::now();
+        let yields = ThreadYields::new(now);
+        Ok((peers, Self { intake, links, waker, round_began: now, has_timed_out: false, yields }))
     }
 }
 
@@ -119,13 +123,19 @@ impl<T> Inputs<T> {
             let input = self.next(now, left.is_zero());
             if input.is_some() {
                 self.has_timed_out = false;
+                self.yields.handle_input();
                 return input;
             }
             if left.is_zero() {
                 self.intake.peers.flush();
                 return None;
             }
-            now = self.wait(left);
+            if self.yields.should_yield(now) {
+                self.yield_cpu();
+            } else {
+                self.wait(left);
+            }
+            now = self.round_began;
         }
     }
 
@@ -153,8 +163,18 @@ impl<T> Inputs<T> {
         self.intake.next()
     }
 
-    /// The input has drained: writes what was sent, and sleeps until there may be more. Returns the time.
-    fn wait(&mut self, timeout: Duration) -> Instant {
+    /// The input has drained: writes what was sent, and lets other threads run.
+    fn yield_cpu(&mut self) {
+        self.intake.peers.flush();
+        let began = Instant::now();
+        std::thread::yield_now();
+        self.links.poll(Duration::ZERO);
+        self.round_began = Instant::now();
+        self.yields.handle_yield(began, self.round_began);
+    }
+
+    /// The input has drained: writes what was sent, and sleeps until there may be more.
+    fn wait(&mut self, timeout: Duration) {
         self.intake.peers.flush_and_leave_to(Flusher::Sender);
         if self.links.readable.is_empty() && self.intake.begin_wait(&self.waker) {
             self.links.poll(timeout.min(WAIT_MAX));
@@ -164,7 +184,6 @@ impl<T> Inputs<T> {
         }
         self.intake.peers.leave_to_engine();
         self.round_began = Instant::now();
-        self.round_began
     }
 }
 

@@ -21,7 +21,7 @@ use crate::id::MemberId;
 use crate::net::stream_socket::ReceiveNow;
 use crate::net::tls::Opener;
 use crate::proto::codec::Batch;
-use crate::proto::frame::Frame;
+use crate::proto::frame::{Frame, Rpc};
 use crate::proto::stream::{ReadError, Step, StreamReader};
 use crate::requests::{LinkReader, ReadLink, TakesInput};
 use crate::rules::Rule;
@@ -244,6 +244,22 @@ impl Taker<'_> {
     fn may_read(&self) -> bool {
         !self.peer.faults.any() && !self.peer.is_retired() && !self.slot.is_closed.load(Ordering::Acquire)
     }
+
+    /// Takes the body of a frame that is meant for the thread. Returns false for any other.
+    #[inline]
+    fn take(&mut self, arrival: Arrival, frame: &mut Frame) -> bool {
+        match frame {
+            Frame::Bytes(_, bytes) => self.application.take_bytes(arrival.kind.into(), bytes),
+            Frame::Rpc(rpc) => {
+                let rpc = Rpc { body: mem::take(&mut rpc.body), ..*rpc };
+                take_rpc(&self.slot.transport, self.peer, rpc, |body, responder| {
+                    self.application.take_request(body, responder);
+                });
+                true
+            }
+            Frame::Raft(_) | Frame::Group(..) => false,
+        }
+    }
 }
 
 impl Recipient for Taker<'_> {
@@ -259,20 +275,8 @@ impl Recipient for Taker<'_> {
 
     fn deliver(&mut self, arrival: Arrival, batch: &mut Batch) -> bool {
         let may_read = self.may_read();
-        let takes_bytes = self.application.takes_bytes();
-        let is_for_thread = |frame: &mut Frame| match frame {
-            Frame::Rpc(_) => may_read,
-            Frame::Bytes(..) => may_read && takes_bytes,
-            Frame::Raft(_) | Frame::Group(..) => false,
-        };
-        for frame in batch.frames.extract_if(.., is_for_thread) {
-            match frame {
-                Frame::Rpc(rpc) => take_rpc(&self.slot.transport, self.peer, rpc, |body, responder| {
-                    self.application.take_request(body, responder);
-                }),
-                Frame::Bytes(_, bytes) => self.application.take_bytes(arrival.kind.into(), bytes),
-                Frame::Raft(_) | Frame::Group(..) => {}
-            }
+        if may_read {
+            batch.frames.retain_mut(|frame| !self.take(arrival, frame));
         }
         self.must_return = !may_read || batch.count() > 0;
         if batch.count() > 0 {

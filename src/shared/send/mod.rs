@@ -77,6 +77,11 @@ impl<'a> SendCall<'a> {
                 Moment { now: clock::now(), is_on_core: false }
             }
         };
+        Self::at(transport, current_core, moment)
+    }
+
+    #[inline]
+    fn at(transport: &'a Arc<TransportShared>, current_core: Option<Rc<Core>>, moment: Moment) -> Self {
         Self {
             transport,
             current_core,
@@ -90,9 +95,10 @@ impl<'a> SendCall<'a> {
         }
     }
 
-    /// A call whose messages wait for [`SendCall::flush`].
+    /// A call whose messages wait for [`SendCall::flush`]. The core of such an engine runs none of its code, and never polls.
+    #[inline]
     pub(crate) fn of_engine(transport: &'a Arc<TransportShared>) -> Self {
-        let mut call = Self::new(transport);
+        let mut call = Self::at(transport, None, Moment { now: clock::now(), is_on_core: false });
         call.engine = Some(Sender::Engine { is_drained: false });
         call
     }
