@@ -12,7 +12,7 @@
 
 pub(crate) mod intake;
 mod mail;
-mod peers;
+pub(crate) mod peers;
 #[cfg(feature = "tokio")]
 mod task;
 mod thread;

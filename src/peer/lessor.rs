@@ -9,6 +9,7 @@ use super::context::PeerContext;
 use super::dial::Established;
 use super::offers::Offers;
 use crate::net::conn::SocketHandle;
+use crate::net::stream_socket::ReceiveNow;
 use crate::proto::codec::StreamKind;
 use crate::proto::stream::ReadError;
 use crate::shared::receive::Receiver;
@@ -52,14 +53,29 @@ impl Lessor {
         from: &mut Established,
         receiver: Receiver,
     ) -> Result<Receiver, Option<ReadError>> {
-        self.returned_at.set(Some(receiver.decoder.link_heartbeats()));
-        let Ok(socket) = from.conn.duplicate() else { return Ok(receiver) };
-        let reading = Reading { receiver, opener: from.conn.socket().replace_opener(None) };
+        let Ok(socket) = from.conn.duplicate() else {
+            self.returned_at.set(Some(receiver.decoder.link_heartbeats()));
+            return Ok(receiver);
+        };
+        let handle = from.conn.socket();
+        self.lend_socket(socket, &handle, receiver, |heartbeats, echo| from.exchange_echoes(heartbeats, echo))
+            .await
+    }
+
+    /// Like [`Lessor::lend`], for any socket.
+    pub(super) async fn lend_socket(
+        &self,
+        socket: impl ReceiveNow + 'static,
+        handle: &Rc<SocketHandle>,
+        receiver: Receiver,
+        exchange_echoes: impl FnMut(u64, Option<u8>),
+    ) -> Result<Receiver, Option<ReadError>> {
+        let reading = Reading { receiver, opener: handle.replace_opener(None) };
         let slot = Slot::lend(&self.peer.transport.shared, &self.peer.shared, socket, reading);
-        self.leased.replace(Some((Arc::clone(&slot), from.conn.socket())));
-        match self.follow(&slot, from).await {
+        self.leased.replace(Some((Arc::clone(&slot), Rc::clone(handle))));
+        match self.follow(&slot, handle, exchange_echoes).await {
             End::Returned(reading) => {
-                from.conn.socket().replace_opener(reading.opener);
+                handle.replace_opener(reading.opener);
                 self.returned_at.set(Some(reading.receiver.decoder.link_heartbeats()));
                 Ok(reading.receiver)
             }
@@ -69,11 +85,16 @@ impl Lessor {
     }
 
     /// Handles the thread's news until the lease has ended, or the link is closed.
-    async fn follow(&self, slot: &Slot, from: &mut Established) -> End {
+    async fn follow(
+        &self,
+        slot: &Slot,
+        handle: &SocketHandle,
+        mut exchange_echoes: impl FnMut(u64, Option<u8>),
+    ) -> End {
         loop {
             slot.signal.raised().await;
             let news = slot.take_news();
-            from.exchange_echoes(news.heartbeats, news.echo);
+            exchange_echoes(news.heartbeats, news.echo);
             if let Some((arrival, mut batch)) = news.for_core {
                 self.offers.with_delivery(|delivery| delivery.receive(arrival, &mut batch));
             }
@@ -81,7 +102,7 @@ impl Lessor {
                 self.leased.replace(None);
                 return end;
             }
-            if from.conn.socket().is_shut_down() {
+            if handle.is_shut_down() {
                 slot.close();
                 return End::Failed(ReadError::Eof);
             }
@@ -102,14 +123,14 @@ impl Lessor {
         }
     }
 
-    /// Every 100 ms. Returns true if the link is silent and must be closed.
-    pub(super) fn tick(&self, now: Instant) -> bool {
+    /// Every 100 ms. Returns true if the link is silent and must be closed. `peek` is that of [`Slot::tick`].
+    pub(super) fn tick(&self, now: Instant, peek: impl FnOnce(&SocketHandle) -> Option<usize>) -> bool {
         let Some((slot, socket)) = &*self.leased.borrow() else { return false };
         if socket.is_shut_down() {
             // The core does not wait for a runtime that ignores a closed link.
             slot.signal.raise();
             return false;
         }
-        slot.tick(now, || socket.peek_now(&mut [0]).ok()) == Watch::Silent
+        slot.tick(now, || peek(socket)) == Watch::Silent
     }
 }

@@ -35,6 +35,10 @@ pub(crate) enum Dirty {
     Delayed,
     /// The drops that are counted, and not reported yet.
     Drops,
+    /// The received messages that wait, for which the application has room now.
+    Waiting,
+    /// A link that an engine reads, and that the core must take back.
+    Lease(StreamKind),
 }
 
 pub(crate) struct CoreShared {

@@ -56,10 +56,10 @@ impl Pending {
         Ok((number, Response::new(slot)))
     }
 
-    /// Numbers the requests from 1, so that a simulation can be repeated.
+    /// Numbers the requests from a random number of the simulator, so that its run can be repeated.
     #[cfg(feature = "test-support")]
-    pub(crate) fn restart_numbers(&self) {
-        self.0.lock().next = 0;
+    pub(crate) fn number_from(&self, first: u64) {
+        self.0.lock().next = first;
     }
 
     /// Completes one request; later responses to it are ignored.

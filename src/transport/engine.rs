@@ -14,6 +14,7 @@ use crate::id::MemberId;
 use crate::proto::codec::StreamKind;
 use crate::proto::frame::Frame;
 use crate::raftpb::Priority;
+use crate::runtime::message::Dirty;
 use crate::shared::peer::PeerShared;
 use crate::shared::send::SendCall;
 
@@ -50,7 +51,7 @@ impl Transport {
     /// The engine has room for the messages of this peer that wait at its core.
     pub(crate) fn offer_again(&self, id: MemberId) {
         if let Some(peer) = self.shared.peer(id) {
-            peer.run(|peer| peer.offer_again());
+            peer.notify_core(Dirty::Waiting);
         }
     }
 }

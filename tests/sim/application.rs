@@ -10,7 +10,7 @@ use raftring::{
 
 use crate::chance::count;
 use crate::host::index_of;
-use crate::ledger::ledger;
+use crate::ledger::{Awaited, ledger};
 use crate::load::{Topic, of_body};
 
 /// Says whether this member takes its next message of this topic.
@@ -24,6 +24,10 @@ pub(crate) fn set_appetite(takes: impl FnMut(usize, Topic) -> bool + 'static) {
     APPETITE.set(Box::new(takes));
 }
 
+pub(crate) fn takes(member: usize, topic: Topic) -> bool {
+    APPETITE.with_borrow_mut(|takes| takes(member, topic))
+}
+
 #[derive(Clone, Copy)]
 pub(crate) struct Application {
     pub(crate) member: usize,
@@ -31,8 +35,8 @@ pub(crate) struct Application {
 }
 
 impl Application {
-    pub(crate) fn take(self, from: MemberId, topic: Topic, message: &Message) -> bool {
-        let takes = APPETITE.with_borrow_mut(|takes| takes(self.member, topic));
+    fn take(self, from: MemberId, topic: Topic, message: &Message) -> bool {
+        let takes = takes(self.member, topic);
         if takes {
             ledger(|ledger| ledger.deliver(self.pair_from(from), Some(topic), message));
         } else {
@@ -84,6 +88,10 @@ impl Engine for Application {
 
     fn report_loss(&self, peer: MemberId, priority: Priority) {
         ledger(|ledger| ledger.report_loss(self.pair_to(peer), priority));
+    }
+
+    fn report_connected(&self, peer: MemberId, priority: Priority) {
+        ledger(|ledger| ledger.awaited.remove(&(self.pair_to(peer), priority, Awaited::Connected)));
     }
 }
 

@@ -1,14 +1,14 @@
 //! All messages that were sent, what became of them, and the checks of that.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::ops::Range;
 
 use raftring::raftpb::{Message, MessageType};
 use raftring::{DropReason, Priority, RejectReason};
 
 use crate::chance::count;
-use crate::load::{Log, Topic, is_same, make, number_of};
+use crate::load::{Log, PRIORITIES, Topic, is_same, make, number_of};
 use crate::wire::{End, network};
 
 /// The sender and the receiver.
@@ -31,11 +31,19 @@ pub(crate) struct Ledger {
     deliveries: Vec<usize>,
     pub(crate) drops: Vec<(Pair, DropReason, usize)>,
     pub(crate) rejections: Vec<(Pair, RejectReason, usize)>,
-    /// The reports to engines that no accepted message has followed yet.
-    losses: Vec<(Pair, Priority)>,
+    /// The losses that were reported to engines, each with the number of the next run.
+    losses: Vec<(Pair, Priority, usize)>,
+    /// The events that engines were promised, and have not got yet.
+    pub(crate) awaited: HashSet<(Pair, Priority, Awaited)>,
     logs: HashMap<(Pair, Topic), Log>,
     /// A core has caught a panic, which may be a failed check.
     pub(crate) has_panicked: bool,
+}
+
+#[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
+pub(crate) enum Awaited {
+    Connected,
+    Room,
 }
 
 struct Sent {
@@ -52,8 +60,6 @@ pub(crate) struct Run {
     /// How many of them a stream has accepted, and for which connection.
     accepted: usize,
     end: Option<End>,
-    /// These are the first that were accepted after the report of a loss.
-    follows_report: bool,
 }
 
 impl Ledger {
@@ -76,7 +82,7 @@ impl Ledger {
             run,
             is_delivered: false,
         }));
-        self.runs.push(Run { pair, topic, numbers, accepted: 0, end: None, follows_report: false });
+        self.runs.push(Run { pair, topic, numbers, accepted: 0, end: None });
         (run, messages)
     }
 
@@ -84,14 +90,19 @@ impl Ledger {
         let run = &mut self.runs[run];
         run.accepted = accepted;
         run.end = Some(end);
-        let reports = self
-            .losses
-            .extract_if(.., |(pair, priority)| (*pair, Topic::Bytes(*priority)) == (run.pair, run.topic));
-        run.follows_report = reports.count() > 0;
     }
 
     pub(crate) fn report_loss(&mut self, pair: Pair, priority: Priority) {
-        self.losses.push((pair, priority));
+        self.losses.push((pair, priority, self.runs.len()));
+        self.awaited.insert((pair, priority, Awaited::Connected));
+    }
+
+    /// A new process knows that its predecessor may have lost messages, and waits for nothing else.
+    pub(crate) fn restart(&mut self, member: usize) {
+        for to in 0..3 {
+            self.losses.extend(PRIORITIES.map(|priority| ([member, to], priority, self.runs.len())));
+        }
+        self.awaited.retain(|([from, _], ..)| *from != member);
     }
 
     /// A message arrives whole, once, and where it was sent to. The handler of a request does not learn its topic.
@@ -182,13 +193,24 @@ impl Ledger {
         }
     }
 
-    /// The first message of an engine after a gap is the first that its sender has accepted after a report.
+    /// Each gap in the messages of an engine is reported after its last message was accepted. Unless the report waits among the
+    /// engine's input, it also precedes the first message after the gap.
     fn check_engines(&self) {
-        let mut is_in_gap = HashMap::new();
-        for run in self.runs.iter().filter(|run| matches!(run.topic, Topic::Bytes(_)) && run.accepted > 0) {
-            let is_delivered = self.is_complete(run);
-            if is_in_gap.insert((run.pair, run.topic), !is_delivered) == Some(true) && is_delivered {
-                assert!(run.follows_report, "{:?}: no report for the gap before {:?}", run.pair, run.numbers);
+        assert!(self.awaited.is_empty(), "engines wait for {:?}", self.awaited);
+        let faces = network(|network| network.plan.faces);
+        let mut last_lost = HashMap::new();
+        for (number, run) in self.runs.iter().enumerate().filter(|(_, run)| run.accepted > 0) {
+            let Topic::Bytes(priority) = run.topic else { continue };
+            let stream = (run.pair, priority);
+            if !self.is_complete(run) {
+                last_lost.insert(stream, number);
+            } else if let Some(lost) = last_lost.remove(&stream) {
+                let latest = if faces[run.pair[0]].is_some() { usize::MAX } else { number };
+                let is_reported = self
+                    .losses
+                    .iter()
+                    .any(|&(pair, priority, at)| (pair, priority) == stream && lost < at && at <= latest);
+                assert!(is_reported, "{stream:?}: no report for the gap before {:?}", run.numbers);
                 count("reported gaps", 1);
             }
         }

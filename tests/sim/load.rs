@@ -12,6 +12,8 @@ use crate::host::IDS;
 
 pub(crate) const GROUPS: [u64; 3] = [1, 2, 3];
 
+pub(crate) const PRIORITIES: [Priority; 2] = [Priority::Urgent, Priority::Bulk];
+
 /// The numbers of messages are multiplied by this prime, so that no flipped bit turns one into another.
 const SPACING: u64 = 1_021;
 

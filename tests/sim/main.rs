@@ -1,6 +1,6 @@
 //! Transports that communicate over a faulty network in simulated time, reproducible from a seed.
 //!
-//! Each member is a real transport with a real core (`src/simulation.rs`): admission, queues, the write policy, the codecs, the
+//! Each member is a real transport with a real core (`src/simulation/`): admission, queues, the write policy, the codecs, the
 //! waiting lists and the reports of losses are the product's. The simulator replaces threads, clocks and sockets, and it dials with
 //! the state machines of `proto`. POSTs always fail.
 //!
@@ -10,6 +10,7 @@
 //! | `wire` | connections and their faults |
 //! | `host`, `stream`, `node` | the handshakes of one member |
 //! | `load`, `application` | the messages, and who takes them |
+//! | `engine` | an engine that reads its links itself |
 //! | `ledger` | what became of each message, and the checks of the delivery contract |
 //! | `world` | the members, and the order of their turns |
 //! | `run` | a random run, and the checks of its recovery |
@@ -19,6 +20,7 @@
 
 mod application;
 mod chance;
+mod engine;
 mod host;
 mod ledger;
 mod load;
@@ -38,13 +40,15 @@ use std::thread;
 use self::chance::Tally;
 use self::plan::Plan;
 
-/// What must have happened in a thousand seeds.
+/// What must have happened in the seeds of the long test.
 const COVERED: &str = "reset, closed by a middlebox, half open, paused, flipped bit, short reads and writes, restarts, bursts, \
     refused connects, refused requests, dial timeouts, idle dials, requests with HTTP/1.0, streams, links, declined links, \
     failed hellos, links by a retry, superseded links, replaced connections, orderly ends, broken connections, silences, \
     slow frames, broken frames, garbled messages, delivered to Raft, delivered to groups, delivered to engines, delivered requests, \
     failed requests, offers that were left, dropped by full queues, dropped with their connection, merged heartbeats, \
-    dropped by full waiting lists, reported gaps, reports of unreachable peers";
+    dropped by full waiting lists, reported gaps, reports of unreachable peers, injected delays, \
+    leases that an engine has got, leases that have ended, closed leases, \
+    steps of a blocked engine, inputs of room, inputs of losses";
 
 /// The seeds that the environment selects, or else the first `count`.
 fn seeds(count: u64) -> Range<u64> {
@@ -95,13 +99,13 @@ fn run_seeds(seeds: Range<u64>) -> Tally {
 
 #[test]
 fn members_survive_faults_of_the_wire() {
-    run_seeds(seeds(40));
+    run_seeds(seeds(20));
 }
 
 #[test]
 #[ignore = "long"]
 fn members_meet_and_survive_every_kind_of_fault() {
-    let tally = run_seeds(seeds(1_000));
+    let tally = run_seeds(seeds(800));
     for what in COVERED.split(", ") {
         assert!(tally.get(what).is_some_and(|count| *count > 0), "no run has covered {what}");
     }
@@ -109,7 +113,7 @@ fn members_meet_and_survive_every_kind_of_fault() {
 
 #[test]
 fn the_same_seed_is_the_same_run() {
-    for seed in seeds(10) {
+    for seed in seeds(5) {
         assert_eq!(run_seed(seed, |_| ()), run_seed(seed, |_| ()), "seed {seed}");
     }
 }

@@ -11,11 +11,12 @@ use raftring::proto::http::head::{HeadSearch, RequestHead};
 use raftring::proto::peer_url::PeerUrls;
 use raftring::proto::picker::Picker;
 use raftring::proto::version::Versions;
-use raftring::simulation::Member;
+use raftring::simulation::{Inputs, Member};
 use raftring::{ClusterId, Config, Group, MemberId, StreamKind, Transport};
 
 use crate::application::Application;
 use crate::chance::{elapsed, ms, random};
+use crate::engine::Engine;
 use crate::host::{Handshake, Host, IDS, index_of};
 use crate::load::{GROUPS, replica};
 use crate::plan::Plan;
@@ -31,6 +32,7 @@ pub(crate) const FRAME_BYTES_MAX: usize = 16 << 20;
 
 pub(crate) struct Node {
     pub(crate) host: Rc<Host>,
+    pub(crate) engine: Option<Engine>,
     /// By peer and kind.
     pub(crate) streams: BTreeMap<(usize, StreamKind), Rc<Stream>>,
     pub(crate) groups: Vec<Group>,
@@ -44,7 +46,7 @@ fn urls(member: usize) -> [String; 2] {
     [2380, DEAD_PORT].map(|port| format!("http://10.0.0.{member}:{port}"))
 }
 
-fn start_member(index: usize, plan: &Plan) -> Member {
+fn start_member(index: usize, plan: &Plan) -> (Member, Option<Engine>) {
     let application = Application { member: index, group: None };
     let mut config = Config::new(IDS[index], CLUSTER);
     config.dialect = plan.dialect;
@@ -52,15 +54,21 @@ fn start_member(index: usize, plan: &Plan) -> Member {
     config.lane_messages_max = plan.queue_messages_max.unwrap_or(config.lane_messages_max);
     config.frames.frame_bytes_max = FRAME_BYTES_MAX;
     config.observer = Arc::new(application);
-    config.requests = Some(Arc::new(application));
-    Member::start(|cores| {
+    let mut engine = None;
+    let member = Member::start(|cores| {
+        if let Some(face) = plan.faces[index] {
+            let inputs = Inputs::start(config, cores, face);
+            return engine.insert(Engine::new(index, inputs)).peers.transport().clone();
+        }
+        config.requests = Some(Arc::new(application));
         let started = if plan.has_engines {
             Transport::start_engine(config, cores, application)
         } else {
             Transport::start(config, cores, Arc::new(application))
         };
         started.expect("the settings are valid")
-    })
+    });
+    (member, engine)
 }
 
 impl Node {
@@ -73,7 +81,7 @@ impl Node {
             peer_urls,
             echoes: true,
         };
-        let member = start_member(index, &plan);
+        let (member, engine) = start_member(index, &plan);
         let host = Rc::new(Host { index, plan, member, identity, is_stopping: Cell::new(false) });
         let open = |id| {
             let application = Arc::new(Application { member: index, group: Some(id) });
@@ -82,7 +90,7 @@ impl Node {
         let groups = Vec::from(GROUPS.map(open));
         let mut streams = BTreeMap::new();
         for to in (0..plan.members()).filter(|to| *to != index) {
-            let peer = host.member.add_peer(IDS[to], &urls(to));
+            let peer = host.member.add_peer(IDS[to], &urls(to), random(0..u64::MAX));
             let picker =
                 Rc::new(RefCell::new(Picker::new(PeerUrls::parse(urls(to)).expect("they are valid"))));
             for kind in StreamKind::ALL {
@@ -94,7 +102,7 @@ impl Node {
         }
         let known_at =
             [(); 3].map(|()| if plan.strikes(plan.late_peer) { random(ms(0)..plan.calm_at) } else { ms(0) });
-        let node = Rc::new(Self { host, streams, groups, known_at, due: Cell::new(None) });
+        let node = Rc::new(Self { host, engine, streams, groups, known_at, due: Cell::new(None) });
         node.host.member.spawn(Rc::clone(&node).listen());
         node
     }
@@ -158,6 +166,7 @@ impl Node {
                 stream.peer.stop();
             }
         }
+        self.transport().stop();
     }
 
     pub(crate) fn open_ends(&self) -> Vec<End> {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use raftring::Dialect;
+use raftring::simulation::Face;
 
 use crate::chance::{chance, elapsed, ms, one_of, random, us};
 
@@ -12,6 +13,8 @@ pub(crate) struct Plan {
     pub(crate) has_third_member: bool,
     /// The members send their own bytes instead of Raft messages.
     pub(crate) has_engines: bool,
+    /// For each member whose engine reads its links itself, how it waits.
+    pub(crate) faces: [Option<Face>; 3],
     /// For each member, true if it uses only etcd's streams.
     pub(crate) lacks_links: [bool; 3],
     /// For each member, true if it does not retry a link while it has a stream, like earlier releases.
@@ -50,7 +53,7 @@ pub(crate) struct Plan {
 impl Plan {
     pub(crate) fn draw() -> Self {
         let some = |most: f64| if chance(0.4) { random(0.0..most) } else { 0.0 };
-        let has_engines = chance(0.3);
+        let has_engines = chance(0.45);
         let lacks_links =
             one_of(&[[false; 3], [false; 3], [true; 3], [true, false, false]]).map(|it| it && !has_engines);
         let is_storm = lacks_links == [false; 3] && chance(0.1);
@@ -62,6 +65,8 @@ impl Plan {
         Self {
             has_third_member: chance(0.15),
             has_engines,
+            faces: [(); 3]
+                .map(|()| one_of(&[None, Some(Face::Thread), Some(Face::Task)]).filter(|_| has_engines)),
             lacks_links,
             keeps_streams: one_of(&[[false; 3], [false; 3], [true, false, false], [false, true, false]]),
             post_fallback: chance(0.5),

@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use raftring::raftpb::MessageType::{MsgApp, MsgAppResp, MsgHeartbeat, MsgProp, MsgVote};
 use raftring::simulation::advance;
-use raftring::{Priority, StreamKind};
+use raftring::{Injection, Side, StreamKind};
 
 use crate::application::set_appetite;
 use crate::chance::{chance, count, elapsed, ms, note, one_of, random, tally, us};
 use crate::host::IDS;
 use crate::ledger::ledger;
-use crate::load::{GROUPS, Topic};
+use crate::load::{GROUPS, PRIORITIES, Topic};
 use crate::node::Node;
 use crate::plan::Plan;
 use crate::stream::DIAL_TIMEOUT;
@@ -30,8 +30,6 @@ const BACKLOG_BOUND: Duration = ms(120_000);
 
 /// How long the members must keep their connections once they have them.
 const SETTLE: Duration = ms(8_000);
-
-const PRIORITIES: [Priority; 2] = [Priority::Urgent, Priority::Bulk];
 
 pub(crate) fn run(plan: Plan) {
     note("runs", plan);
@@ -60,6 +58,7 @@ fn apply_load(world: &mut World) {
     let rarely = |times: &[f64]| one_of(times) / f64::from(steps);
     let restarts = rarely(&[0.0, 0.0, 1.0, 2.0]);
     let pauses = rarely(&[0.0, 3.0]);
+    let delays = rarely(&[0.0, 0.0, 10.0]);
     let bursts = rarely(&[0.0, 0.0, 2.0]);
     let large = one_of(&[0.0, 0.0, 0.1]);
     while !plan.is_calm() {
@@ -69,6 +68,8 @@ fn apply_load(world: &mut World) {
         } else if chance(pauses) {
             let longest = one_of(&[ms(100), 2 * WRITE_TIMEOUT]);
             paused_until[member].set(elapsed() + random(ms(0)..longest));
+        } else if chance(delays) {
+            toggle_delay(&world.nodes[member]);
         } else if chance(bursts) {
             send_burst(world, member);
         } else {
@@ -76,6 +77,21 @@ fn apply_load(world: &mut World) {
             send(world, member, draw_topic(&plan), one_of(&[1, 1, 1, 3]), bytes);
         }
         world.run_for(random(ms(0)..2 * plan.calm_at / steps) * one_of(&[0, 1, 2]));
+    }
+    for node in &world.nodes {
+        node.transport().mend_all();
+    }
+}
+
+/// Injects or removes a fault that loses nothing and keeps the order. Meanwhile the core reads all links.
+fn toggle_delay(node: &Node) {
+    let transport = node.transport();
+    note("injected delays", (node.host.index, transport.injections().is_empty()));
+    if transport.injections().is_empty() {
+        let delay = raftring::Fault::Delay { min: ms(0), max: ms(20) };
+        transport.inject(Injection::new(delay).side(Side::Receiving)).expect("it is valid");
+    } else {
+        transport.mend_all();
     }
 }
 
@@ -99,18 +115,26 @@ fn draw_topic(plan: &Plan) -> Topic {
     }
 }
 
-/// Sends to one peer or to all, on a thread or on the core.
+/// Sends to one peer or to all, on a thread, on the core, or as an engine that handles a local input.
 fn send(world: &World, from: usize, topic: Topic, count: usize, bytes: usize) {
     let mut to = Vec::from_iter((0..world.plan.members()).filter(|to| *to != from));
     if chance(0.5) {
         to = vec![one_of(&to)];
     }
-    if chance(0.3) {
-        world.on_core(from, || _ = world.send(from, &to, topic, count, bytes));
-    } else {
-        world.send(from, &to, topic, count, bytes);
+    match &world.nodes[from].engine {
+        Some(engine) if chance(0.7) => {
+            engine.post(move |world| _ = world.send(from, &to, topic, count, bytes))
+        }
+        Some(_) => _ = world.send(from, &to, topic, count, bytes),
+        None => {
+            if chance(0.3) {
+                world.on_core(from, || _ = world.send(from, &to, topic, count, bytes));
+            } else {
+                world.send(from, &to, topic, count, bytes);
+            }
+            world.check_core_is_woken(from);
+        }
     }
-    world.check_core_is_woken(from);
 }
 
 /// Sends more than a queue or a waiting list holds, or so fast that writes are left to the core.
@@ -141,13 +165,12 @@ fn restart(world: &mut World, member: usize) {
         end.with_pipe(|pipe| pipe.is_abandoned = true);
         end.hang_up();
     }
+    if let Some(engine) = &node.engine {
+        engine.finish();
+    }
     node.host.member.exit();
     world.nodes[member] = Node::start(member, world.plan);
-    for to in 0..world.plan.members() {
-        for priority in PRIORITIES {
-            ledger(|ledger| ledger.report_loss([member, to], priority));
-        }
-    }
+    ledger(|ledger| ledger.restart(member));
 }
 
 /// Without a checksum a reader may wait for the rest of a corrupt frame, until it finds that too slow.

@@ -149,9 +149,12 @@ impl Stream {
         if self.host.is_stopping.get() {
             return;
         }
-        end.other().with_pipe(|pipe| pipe.is_decoded = true);
+        // A lease that its core closes ends with `Eof` at any byte, even if that is not decoded yet.
+        let may_be_leased = self.host.plan.faces[self.host.index].is_some();
+        end.other().with_pipe(|pipe| pipe.is_decoded = !may_be_leased);
         let is_corrupt = end.with(|connection| connection.is_corrupt);
         let (what, is_explained) = match error {
+            ReadError::Eof if may_be_leased && end.is_shut_down() => ("closed leases", true),
             ReadError::Eof => ("orderly ends", end.other().with_pipe(|pipe| pipe.may_end_in_order)),
             ReadError::UnexpectedEof | ReadError::Connection(_) => ("broken connections", true),
             ReadError::Silent => ("silences", true),

@@ -357,13 +357,16 @@ impl Socket for End {
         !network(|network| network.room(*self)).is_err_and(|error| error.kind() == ErrorKind::WouldBlock)
     }
 
-    fn is_readable(&self) -> bool {
+    fn peek(&self) -> Option<usize> {
         self.with(|connection| {
             let pipe = &connection.pipes[1 - self.side];
-            let next = pipe.segments.front().map(|(at, _)| *at).or(pipe.closes_at);
-            connection.is_reset
-                || connection.is_shut_down[self.side]
-                || next.is_some_and(|at| pipe.has_arrived(at))
+            let is_over =
+                connection.is_shut_down[self.side] || pipe.closes_at.is_some_and(|at| pipe.has_arrived(at));
+            match pipe.segments.front() {
+                _ if connection.is_reset => Some(0),
+                Some((at, bytes)) if pipe.has_arrived(*at) => Some(bytes.len()),
+                _ => is_over.then_some(0),
+            }
         })
     }
 

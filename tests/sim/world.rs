@@ -10,6 +10,7 @@ use raftring::simulation::{advance, now};
 use raftring::{LinkStats, Response, StreamKind};
 
 use crate::chance::{chance, elapsed, ms, us};
+use crate::engine::Engine;
 use crate::host::IDS;
 use crate::ledger::ledger;
 use crate::load::Topic;
@@ -30,6 +31,12 @@ pub(crate) struct World {
     pub(crate) requests: RefCell<Vec<(Bytes, Response)>>,
 }
 
+enum Step<'a> {
+    Network,
+    Core(usize),
+    Engine(&'a Engine),
+}
+
 impl World {
     pub(crate) fn new(plan: Plan) -> Self {
         assert_eq!(elapsed(), Duration::ZERO, "a thread has one world");
@@ -38,32 +45,43 @@ impl World {
         Self { plan, nodes, requests: RefCell::default() }
     }
 
-    /// Runs the cores and the network.
+    /// Runs the cores, the engines and the network.
     pub(crate) fn run_for(&self, time: Duration) {
         let until = now() + time;
         loop {
-            let (turn_at, node) = self
-                .nodes
-                .iter()
-                .map(|node| (self.next_turn(node), node))
-                .min_by_key(|(at, _)| *at)
-                .expect("it has members");
-            let event_at = network(|network| network.next_event_at()).filter(|at| *at <= turn_at);
-            let at = event_at.unwrap_or(turn_at);
+            let (at, step) = self.next_step();
             advance(at.min(until).saturating_duration_since(now()), 0);
             if at > until {
                 return;
             }
-            if event_at.is_none() {
-                self.on_core(node.host.index, || ());
-            } else if let Some(member) = network(|network| network.handle_event()) {
-                self.wake(&self.nodes[member], at);
+            match step {
+                Step::Core(member) => self.on_core(member, || ()),
+                Step::Engine(engine) => engine.step(self),
+                Step::Network => {
+                    let Some(member) = network(|network| network.handle_event()) else { continue };
+                    self.wake(&self.nodes[member], at);
+                    if let Some(engine) = &self.nodes[member].engine {
+                        engine.wake();
+                    }
+                }
             }
         }
     }
 
-    fn next_turn(&self, node: &Node) -> Instant {
-        self.wake(node, node.host.member.wakes_at())
+    fn next_step(&self) -> (Instant, Step<'_>) {
+        let event = network(|network| network.next_event_at()).map(|at| (at, Step::Network));
+        let turns = self
+            .nodes
+            .iter()
+            .map(|node| (self.wake(node, node.host.member.wakes_at()), Step::Core(node.host.index)));
+        let engines = self.nodes.iter().filter_map(|node| node.engine.as_ref());
+        let steps = engines.filter_map(|engine| Some((engine.due()?, Step::Engine(engine))));
+        event
+            .into_iter()
+            .chain(turns)
+            .chain(steps)
+            .min_by_key(|(at, _)| *at)
+            .expect("each core has a next turn")
     }
 
     fn wake(&self, node: &Node, at: Instant) -> Instant {
@@ -144,7 +162,10 @@ impl World {
             Topic::Raft(_) if chance(self.plan.irregular) => _ = transport.send_slice(&batch),
             Topic::Raft(_) => _ = transport.send(batch),
             Topic::Group(group, _) => _ = node.groups[group as usize - 1].send(batch),
-            Topic::Bytes(priority) => _ = transport.send_bytes(IDS[to], priority, body),
+            Topic::Bytes(priority) => match &node.engine {
+                Some(engine) => engine.send(to, priority, body),
+                None => _ = transport.send_bytes(IDS[to], priority, body),
+            },
             Topic::Request(kind) => {
                 if let Ok(response) = transport.request(IDS[to], kind, body.clone(), REQUEST_TIMEOUT) {
                     self.requests.borrow_mut().push((body, response));

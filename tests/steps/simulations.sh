@@ -43,8 +43,8 @@ step_simulations() {
     local protocol=(--package raftring --features "test-support raft-rs-any-codec raft/protobuf-codec")
     protocol+=(--test raft_rs --test sim -- --include-ignored)
     simulate "groups of raft-rs" RAFTRING_SIM_SEEDS=300 "${protocol[@]}" groups::groups_survive
-    simulate "power cuts, streams and links" RAFTRING_SIM_SEEDS=2000 "${protocol[@]}" \
-        power_cuts::saves_in_the_background every_kind_of_fault
+    simulate "power cuts" RAFTRING_SIM_SEEDS=2000 "${protocol[@]}" power_cuts::saves_in_the_background
+    simulate "streams and links" RAFTRING_SIM_SEEDS=5000 "${protocol[@]}" every_kind_of_fault
     simulate "more random messages for raft-rs" PROPTEST_CASES=20000 "${protocol[@]}" properties:: nodes::
 }
 

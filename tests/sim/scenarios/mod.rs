@@ -3,6 +3,7 @@
 mod admission;
 mod connections;
 mod delivery;
+mod engines;
 mod writing;
 
 use std::thread;
@@ -22,30 +23,42 @@ const PROPOSAL: Topic = Topic::Raft(MessageType::MsgProp);
 const HEARTBEAT: Topic = Topic::Raft(MessageType::MsgHeartbeat);
 const VOTE: Topic = Topic::Raft(MessageType::MsgVote);
 
-/// Each rule, and a scenario that fails without it.
-const NOTICED_BY: &[(Rule, fn())] = &[
-    (Rule::FormIsChecked, admission::a_message_that_its_receiver_would_discard_is_refused),
-    (Rule::FrameMustFit, admission::a_message_that_its_receiver_would_discard_is_refused),
-    (Rule::RanksReserveRoom, admission::a_full_queue_keeps_room_for_votes_and_merges_heartbeats),
-    (Rule::HeartbeatsMerge, admission::a_full_queue_keeps_room_for_votes_and_merges_heartbeats),
-    (Rule::GroupQueuesInHalf, admission::a_group_leaves_half_of_a_queue_to_the_others),
-    (Rule::QueuedGoFirst, admission::a_message_that_finds_the_encoder_locked_precedes_later_ones),
-    (Rule::LongRunLeavesInParts, writing::a_long_run_is_written_in_parts),
-    (Rule::HalfBufferLeavesAtOnce, writing::a_core_writes_only_first_and_large_batches_at_once),
-    (Rule::FirstOfTurnLeavesAtOnce, writing::a_core_writes_only_first_and_large_batches_at_once),
-    (Rule::CoreWritesAtEndOfTurn, writing::a_core_writes_only_first_and_large_batches_at_once),
-    (Rule::ThreadGathers, writing::a_thread_that_never_pauses_gathers_its_appends),
-    (Rule::GathersLessAfterStop, writing::a_thread_that_stops_repeatedly_is_seldom_held),
-    (Rule::BusyThreadLeavesToCore, writing::a_thread_writes_only_while_it_has_time),
-    (Rule::SinglesShareWrites, writing::single_messages_share_writes_while_their_thread_is_preempted),
-    (Rule::BacklogCatchesUp, writing::only_a_backlog_of_the_core_gets_direct_writes),
-    (Rule::WaitingGoFirst, delivery::a_new_message_follows_those_that_wait),
-    (Rule::StreamIsHeld, delivery::appends_wait_at_their_sender_while_heartbeats_arrive),
-    (Rule::ListsAreLimited, delivery::a_long_pause_drops_the_excess_and_keeps_the_connection),
-    (Rule::ProposalsWaitApart, delivery::proposals_and_heartbeats_do_not_delay_each_other),
-    (Rule::GroupWaitsInHalf, delivery::groups_that_take_nothing_cost_the_others_nothing),
-    (Rule::RetiredPeerDeliversNothing, delivery::a_removed_peer_delivers_nothing_more),
-];
+/// Makes the table. Its `match` does not compile while a rule lacks a scenario.
+macro_rules! noticed_by {
+    ($($rule:ident => $scenario:path,)*) => {
+        const NOTICED_BY: &[(Rule, fn())] = &[$((Rule::$rule, $scenario)),*];
+        const _: fn(Rule) = |rule| match rule { $(Rule::$rule => {})* };
+    };
+}
+
+// Each rule, and a scenario that fails without it.
+noticed_by! {
+    FormIsChecked => admission::a_message_that_its_receiver_would_discard_is_refused,
+    FrameMustFit => admission::a_message_that_its_receiver_would_discard_is_refused,
+    RanksReserveRoom => admission::a_full_queue_keeps_room_for_votes_and_merges_heartbeats,
+    HeartbeatsMerge => admission::a_full_queue_keeps_room_for_votes_and_merges_heartbeats,
+    GroupQueuesInHalf => admission::a_group_leaves_half_of_a_queue_to_the_others,
+    QueuedGoFirst => admission::a_message_that_finds_the_encoder_locked_precedes_later_ones,
+    LongRunLeavesInParts => writing::a_long_run_is_written_in_parts,
+    HalfBufferLeavesAtOnce => writing::a_core_writes_only_first_and_large_batches_at_once,
+    FirstOfTurnLeavesAtOnce => writing::a_core_writes_only_first_and_large_batches_at_once,
+    CoreWritesAtEndOfTurn => writing::a_core_writes_only_first_and_large_batches_at_once,
+    ThreadGathers => writing::a_thread_that_never_pauses_gathers_its_appends,
+    GathersLessAfterStop => writing::a_thread_that_stops_repeatedly_is_seldom_held,
+    BusyThreadLeavesToCore => writing::a_thread_writes_only_while_it_has_time,
+    SinglesShareWrites => writing::single_messages_share_writes_while_their_thread_is_preempted,
+    BacklogCatchesUp => writing::only_a_backlog_of_the_core_gets_direct_writes,
+    WaitingGoFirst => delivery::a_new_message_follows_those_that_wait,
+    StreamIsHeld => delivery::appends_wait_at_their_sender_while_heartbeats_arrive,
+    ListsAreLimited => delivery::a_long_pause_drops_the_excess_and_keeps_the_connection,
+    ProposalsWaitApart => delivery::proposals_and_heartbeats_do_not_delay_each_other,
+    GroupWaitsInHalf => delivery::groups_that_take_nothing_cost_the_others_nothing,
+    RetiredPeerDeliversNothing => delivery::a_removed_peer_delivers_nothing_more,
+    EngineWritesWhenDrained => engines::the_answers_to_a_burst_share_one_write,
+    UnreadLeaseIsRecalled => engines::an_engine_that_blocks_for_a_minute_delays_only_its_own_input,
+    LeaseFollowsWaiting => engines::a_lease_follows_the_messages_that_wait_at_the_core,
+    ClosedLeaseIsNotRead => engines::the_rest_of_a_closed_link_does_not_follow_the_next_one,
+}
 
 #[test]
 fn each_rule_that_is_switched_off_is_noticed() {

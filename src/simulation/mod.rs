@@ -5,6 +5,8 @@
 
 #![allow(missing_docs, missing_debug_implementations, reason = "only the simulator uses this")]
 
+mod inputs;
+
 use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
@@ -12,6 +14,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Wake, Waker};
 use std::time::{Duration, Instant};
 
+pub use self::inputs::{Face, Inputs};
 use crate::buf::Pool;
 use crate::cores::Cores;
 use crate::id::MemberId;
@@ -41,7 +44,19 @@ pub struct Member {
     tasks: RefCell<Vec<(BoxedTask, Arc<Woken>)>>,
 }
 
+/// Remembers that a task or a thread was woken.
+#[derive(Default)]
 struct Woken(AtomicBool);
+
+impl Woken {
+    fn is_set(&self) -> bool {
+        self.0.load(Ordering::Relaxed)
+    }
+
+    fn take(&self) -> bool {
+        self.0.swap(false, Ordering::Relaxed)
+    }
+}
 
 impl Wake for Woken {
     fn wake(self: Arc<Self>) {
@@ -71,12 +86,12 @@ impl Member {
     }
 
     /// Call this before the first turn.
-    pub fn add_peer(&self, id: MemberId, urls: &[String]) -> Rc<Peer> {
+    pub fn add_peer(&self, id: MemberId, urls: &[String], first_request: u64) -> Rc<Peer> {
         self.transport.add_peer(id, urls).expect("the peer is valid");
         // These messages would start the tasks that need sockets.
         self.context.core.shared.mailbox.take(&mut Vec::new());
         let shared = self.transport.shared.peer(id).expect("it was added");
-        shared.requests.restart_numbers();
+        shared.requests.number_from(first_request);
         Peer::start(&self.context, shared)
     }
 
@@ -125,14 +140,14 @@ impl Member {
         let mut tasks = self.tasks.borrow_mut();
         tasks.extend(spawned.into_iter().map(|task| (task, Arc::new(Woken(AtomicBool::new(true))))));
         tasks.retain_mut(|(task, woken)| {
-            if !woken.0.swap(false, Ordering::Relaxed) {
+            if !woken.take() {
                 return true;
             }
             let waker = Waker::from(Arc::clone(woken));
             task.as_mut().poll(&mut Context::from_waker(&waker)).is_pending()
         });
         let has_new = self.context.core.spawned.borrow().iter().any(|spawned| !spawned.is_empty());
-        has_new || tasks.iter().any(|(_, woken)| woken.0.load(Ordering::Relaxed))
+        has_new || tasks.iter().any(|(_, woken)| woken.is_set())
     }
 
     /// The process exits: drops the tasks and the peers, which refer to the member.
@@ -140,8 +155,8 @@ impl Member {
         let core = &self.context.core;
         self.tasks.take();
         core.spawned.replace(Some(Vec::new()));
-        for peer in self.transport.shared.peers().values() {
-            core.remove_service(peer.slot.load(Ordering::Acquire));
+        for slot in 0..core.free_slot() {
+            core.remove_service(slot);
         }
         core.shared.mailbox.close();
     }
