@@ -346,10 +346,10 @@ impl Cores {
 
     /// One core without a thread, whose turns the simulator runs.
     #[cfg(feature = "test-support")]
-    pub(crate) fn simulated() -> Result<Self, StartError> {
+    pub(crate) fn simulated(queued_bytes_max: Option<usize>) -> Result<Self, StartError> {
         let config = CoresConfig { cpus: Vec::new(), ..CoresConfig::default() };
         let mut cores = Self::start_with(&config, Driver::Epoll, 0, None)?;
-        let budget = Arc::new(QueueBudget::new(config.queued_bytes_max));
+        let budget = Arc::new(QueueBudget::new(queued_bytes_max.unwrap_or(config.queued_bytes_max)));
         let core = CoreShared::new(0, Driver::Epoll, Arc::default(), budget).map_err(StartError::System)?;
         Arc::get_mut(&mut cores.inner).expect("it is not shared yet").cores.push(Arc::new(core));
         Ok(cores)

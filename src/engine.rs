@@ -30,6 +30,15 @@ pub trait Engine: Send + Sync + 'static {
         let _ = (peer, priority);
     }
 
+    /// Reports that a member which is no peer has dialled, and was refused. To admit it, call
+    /// [`Transport::add_peer`](crate::Transport::add_peer) with its `Config::peer_urls`, which are in `urls`.
+    ///
+    /// It has passed the same checks as a peer: the cluster's id, and with TLS its certificate and `Tls::verifier`. Without
+    /// mutual TLS any program can claim any id. A member without `peer_urls` is not reported.
+    fn report_unknown(&self, member: MemberId, urls: &[String]) {
+        let _ = (member, urls);
+    }
+
     /// Reports that messages of this priority can be sent to the peer, for the first time or again. An engine that has relied on TCP
     /// repeats here what the peer may have missed.
     fn report_connected(&self, peer: MemberId, priority: Priority) {
@@ -50,7 +59,7 @@ pub enum SendError {
     /// The member was not added, or was removed, or the transport was stopped.
     #[error("there is no such peer: call `add_peer` first")]
     UnknownPeer,
-    /// The peer is down or cut off, or its connection is not up yet. The transport keeps dialling.
+    /// The peer is down or cut off. The transport keeps dialling. For a second after `add_peer`, an engine's messages wait instead.
     #[error("the peer is not connected: try again later; an `observer` logs the reason")]
     NotConnected,
     /// The peer is connected by etcd's streams. If a failed link handshake is the cause, the transport retries it.

@@ -396,10 +396,10 @@ fn two_queues_count(bytes_max: usize, messages: [&'static [u8]; 2], fault: Fault
     let waiting = messages.map(|message| {
         let budget = Arc::clone(&budget);
         thread::spawn(move || {
-            let fits = fault.in_producer(|| budget.enter(&message, false));
+            let fits = fault.in_producer(|| budget.enter(&message, Some(0)));
             assert!(budget.bytes() <= bytes_max, "{LIMIT_EXCEEDED}");
             // An empty queue accepts any message.
-            if fits || budget.enter(&message, true) {
+            if fits || budget.enter(&message, None) {
                 fault.in_consumer(|| budget.release(budget.leave(&message)));
             }
             fits
@@ -424,7 +424,7 @@ fn two_queues_compete_for_space(fault: Fault) {
     let budget = Arc::new(QueueBudget::new(SHARED_BYTES_MIN));
     let waiting = [0, 1].map(|number| {
         let budget = Arc::clone(&budget);
-        thread::spawn(move || fault.in_producer(|| budget.enter(&&PAYLOADS[number][..], false)))
+        thread::spawn(move || fault.in_producer(|| budget.enter(&&PAYLOADS[number][..], Some(0))))
     });
     let fits = waiting.map(|thread| thread.join().expect("no panic"));
     assert!(fits[0] != fits[1], "{LIMIT_EXCEEDED}");

@@ -60,6 +60,25 @@ pub enum Rule {
     ClosedLeaseIsNotRead,
     /// The core takes back a link that an engine leaves unread.
     UnreadLeaseIsRecalled,
+
+    /// A link is closed only when its peer has confirmed all messages, or after a bound.
+    LinkClosesInOrder,
+    /// The `message` link between engines has credits, and so is always read.
+    UrgentLinkHasCredits,
+    /// A link that is not read closes when its peer is silent on the other one.
+    HeldLinkFollowsSilence,
+    /// A link that is not read ends with its connection.
+    HeldLinkEndsWithWriter,
+    /// A frame for which the process has no memory yet waits for it.
+    FrameWaitsForRoom,
+    /// A queue takes at most half of the budget that the other queues leave.
+    QueueTakesHalfOfBudget,
+    /// An engine's messages wait for the first link to a new peer.
+    MessagesWaitForFirstLink,
+    /// A second connection is dialled beside a link whose data stay unacknowledged.
+    StalledLinkHasTrial,
+    /// That link is closed only if the second connection works.
+    LinkOutlastsFailedTrial,
 }
 
 #[cfg(feature = "test-support")]

@@ -22,15 +22,14 @@ pub struct Budget {
     large_frame: AtomicBool,
 }
 
-/// The budget is exhausted: the connection must be closed, and the peer may retry.
+/// The budget is exhausted: a stream asks again later, and a POST is refused.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct NoRoom;
 
 /// One connection's share of the budget, which is released on drop.
 ///
-/// One large frame of any legal size is admitted at a time, and no stream waits while holding memory. The
-/// stream that has the large-frame slot always finishes, and other streams are refused immediately, so
-/// streams cannot deadlock.
+/// A frame that does not fit into the common budget needs the one large-frame slot, which admits any legal size. The stream that
+/// has the slot always finishes, so streams that wait for room cannot deadlock.
 #[derive(Debug)]
 pub struct Share {
     of: &'static Budget,
@@ -52,26 +51,23 @@ impl Share {
 
     /// Resizes the share to `bytes`.
     pub fn resize(&mut self, bytes: usize) -> Result<(), NoRoom> {
-        if bytes > CONNECTION_BYTES_MAX {
-            self.large_frame = self.large_frame || !self.of.large_frame.swap(true, Ordering::Acquire);
-            // Release what the connection held in the common budget.
-            self.of.bytes.fetch_sub(std::mem::take(&mut self.bytes), Ordering::Relaxed);
-            return if self.large_frame { Ok(()) } else { Err(NoRoom) };
-        }
         let resized = |held: usize| {
             let sum = held - self.bytes + bytes;
             (bytes <= self.bytes || sum <= PROCESS_BYTES_MAX).then_some(sum)
         };
-        match self.of.bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, resized) {
-            Ok(_) => {
-                self.bytes = bytes;
-                self.leave_large_frame();
-                Ok(())
-            }
-            // Shrinking is never refused: the share keeps the large-frame slot for a while.
-            Err(_) if self.large_frame => Ok(()),
-            Err(_) => Err(NoRoom),
+        if bytes <= CONNECTION_BYTES_MAX
+            && self.of.bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, resized).is_ok()
+        {
+            self.bytes = bytes;
+            self.leave_large_frame();
+            return Ok(());
         }
+        self.large_frame = self.large_frame || !self.of.large_frame.swap(true, Ordering::Acquire);
+        if !self.large_frame {
+            return Err(NoRoom);
+        }
+        self.of.bytes.fetch_sub(std::mem::take(&mut self.bytes), Ordering::Relaxed);
+        Ok(())
     }
 
     /// True if the share holds nothing.
@@ -111,13 +107,13 @@ mod tests {
             assert_eq!(share.resize(CONNECTION_BYTES_MAX), Ok(()));
         }
         let mut late = Share::of(&BUDGET);
-        assert_eq!(late.resize(1), Err(NoRoom));
+        assert_eq!(late.resize(1), Ok(()), "the slot lets one finish, whatever its size");
+        assert_eq!(shares[0].resize(400 << 20), Err(NoRoom));
+        assert_eq!(shares[0].bytes(), CONNECTION_BYTES_MAX, "it waits with what it has");
+        assert_eq!(late.resize(0), Ok(()));
         assert_eq!(shares[0].resize(400 << 20), Ok(()), "the one large frame");
         assert_eq!(shares[1].resize(100 << 20), Err(NoRoom), "a second one");
-        assert_eq!(late.resize(1), Ok(()), "the large one counts apart");
-        for share in [&mut shares[1], &mut late] {
-            assert_eq!(share.resize(CONNECTION_BYTES_MAX), Ok(()), "until nothing is left");
-        }
+        assert_eq!(late.resize(CONNECTION_BYTES_MAX), Ok(()), "the large one counts apart");
         assert_eq!(shares[0].resize(CONNECTION_BYTES_MAX), Ok(()), "less than it had is never refused");
         drop(shares);
         assert_eq!(late.resize(CONNECTION_BYTES_MAX + 1), Ok(()));

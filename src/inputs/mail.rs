@@ -23,6 +23,9 @@ const BYTES_MAX: usize = 16 << 20;
 /// Limit on the application's own inputs that wait here.
 const LOCAL_INPUTS_MAX: usize = 1 << 16;
 
+/// Limit on the dials of unknown members that wait here. Such a member dials again.
+const UNKNOWN_MAX: usize = 64;
+
 /// A lease shares the queue with the messages that the core has read from its link before, which keeps their order.
 pub(super) enum Item<T> {
     Input(Input<T>),
@@ -50,6 +53,7 @@ struct Counts {
     bytes: usize,
     local_inputs: usize,
     events: usize,
+    unknown: usize,
 }
 
 impl<T> Mail<T> {
@@ -162,6 +166,15 @@ impl<T: Send + 'static> Engine for Mail<T> {
 
     fn report_loss(&self, peer: MemberId, priority: Priority) {
         self.post_event(Input::Loss { peer, priority });
+    }
+
+    fn report_unknown(&self, member: MemberId, urls: &[String]) {
+        let _ = self.post((), |state, ()| {
+            if state.counts.unknown < UNKNOWN_MAX {
+                state.counts.unknown += 1;
+                state.items.push(Item::Input(Input::Unknown { member, urls: urls.to_vec() }));
+            }
+        });
     }
 
     fn report_connected(&self, peer: MemberId, priority: Priority) {

@@ -74,6 +74,14 @@ pub enum Input<T> {
         /// Each priority has its own queue.
         priority: Priority,
     },
+    /// A member that is no peer has dialled, and was refused. [`Engine::report_unknown`](crate::Engine::report_unknown) says how to
+    /// admit it, and what was checked.
+    Unknown {
+        /// The id that it claims.
+        member: MemberId,
+        /// Its `Config::peer_urls`.
+        urls: Vec<String>,
+    },
     /// What an [`InputSender`] has sent.
     Local(T),
     /// The transport was stopped, and all earlier input was taken. Each further call returns this again.

@@ -16,12 +16,13 @@ use socket2::SockRef;
 use self::polling::LastRead;
 use super::congestion::Congestion;
 use super::deadlines::Deadlines;
-use super::options;
 use super::resolve::Resolver;
 use super::stream_socket::{StreamSocket, receive_now, send_now};
 use super::tls::{Credentials, Halves, Opener, Sealer};
+use super::{options, sys};
 use crate::buf::{Block, Chain, Pool};
 use crate::id::MemberId;
+use crate::proto::connection::Retransmitting;
 use crate::runtime::core::Core;
 use crate::runtime::driver::{Descriptor, Stream};
 
@@ -92,6 +93,10 @@ impl SocketHandle {
     /// Undoes [`Conn::outlive_outage`] and [`Conn::wait_for_reader`].
     pub(crate) fn outlive_no_outage(&self, timeout: Duration) {
         let _ = self.descriptor.with(|socket| options::set_user_timeout(socket, timeout));
+    }
+
+    pub(crate) fn retransmitting(&self) -> Option<Retransmitting> {
+        self.descriptor.with(|socket| Ok(sys::retransmitting(socket))).ok().flatten()
     }
 
     /// Receives available data without blocking; 0 means EOF.

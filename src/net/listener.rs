@@ -58,7 +58,7 @@ impl Listener {
 
     pub(crate) fn set_congestion(&self, congestion: &Congestion) {
         if let Some(local) = self.local_addr() {
-            congestion.set_on_listener(&SockRef::from(&self.socket), local);
+            congestion.set(&SockRef::from(&self.socket), local);
         }
     }
 }

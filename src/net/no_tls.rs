@@ -47,6 +47,15 @@ impl Never {
         match self.0 {}
     }
 
+    pub(crate) fn seal_front(
+        &mut self,
+        _plain: &Chain,
+        _bytes: usize,
+        _sealed: &mut Chain,
+    ) -> io::Result<()> {
+        match self.0 {}
+    }
+
     pub(crate) fn close(&mut self, _sealed: &mut Chain) {
         match self.0 {}
     }

@@ -14,6 +14,12 @@ use crate::buf::Chain;
 /// Maximum number of slices in one direct send; longer chains go through the ring.
 const SLICES_MAX: usize = 64;
 
+/// The most that one call or one turn encrypts. That takes a few milliseconds, and is more than a chain of small messages has.
+const SEALED_BYTES_MAX: usize = 5 << 20;
+
+/// The core encrypts a longer chain in pieces of this size.
+const PIECE_BYTES: usize = 512 << 10;
+
 const SEND_FLAGS: SendFlags = SendFlags::DONTWAIT.union(SendFlags::NOSIGNAL);
 
 /// A socket, or the simulator's stand-in for one.
@@ -52,12 +58,28 @@ impl StreamSocket {
         Self { socket: Box::new(socket), sealer }
     }
 
+    /// True if the chain must be encrypted in several pieces.
+    pub(crate) const fn needs_pieces(&self, chain: &Chain) -> bool {
+        self.sealer.is_some() && chain.len() > SEALED_BYTES_MAX
+    }
+
     /// Returns the encrypted form of a chain, which must then be sent; `None` without TLS.
     pub(crate) fn seal(&mut self, chain: &Chain) -> io::Result<Option<Chain>> {
         let Some(sealer) = &mut self.sealer else { return Ok(None) };
         let mut sealed = Chain::default();
         sealer.seal(chain, &mut sealed)?;
         Ok(Some(sealed))
+    }
+
+    /// Takes a piece from the front of a chain that [needs pieces](StreamSocket::needs_pieces), and returns its encrypted form.
+    pub(crate) fn seal_piece(&mut self, chain: &mut Chain) -> io::Result<Box<Chain>> {
+        let bytes = chain.len().min(PIECE_BYTES);
+        let mut sealed = Box::default();
+        if let Some(sealer) = &mut self.sealer {
+            sealer.seal_front(chain, bytes, &mut sealed)?;
+        }
+        chain.advance(bytes);
+        Ok(sealed)
     }
 
     pub(crate) fn send_now(&self, chain: &Chain) -> io::Result<usize> {

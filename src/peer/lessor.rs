@@ -6,10 +6,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::context::PeerContext;
-use super::dial::Established;
+use super::established::{Established, Wire};
 use super::offers::Offers;
 use crate::net::conn::SocketHandle;
-use crate::net::stream_socket::ReceiveNow;
 use crate::proto::codec::StreamKind;
 use crate::proto::stream::ReadError;
 use crate::shared::receive::Receiver;
@@ -50,7 +49,7 @@ impl Lessor {
     /// Lets a thread of the application read a link. Returns the receiver when the core must take over, and `Err(None)` after a panic.
     pub(super) async fn lend(
         &self,
-        from: &mut Established,
+        from: &mut Established<impl Wire>,
         receiver: Receiver,
     ) -> Result<Receiver, Option<ReadError>> {
         let Ok(socket) = from.conn.duplicate() else {
@@ -58,22 +57,10 @@ impl Lessor {
             return Ok(receiver);
         };
         let handle = from.conn.socket();
-        self.lend_socket(socket, &handle, receiver, |heartbeats, echo| from.exchange_echoes(heartbeats, echo))
-            .await
-    }
-
-    /// Like [`Lessor::lend`], for any socket.
-    pub(super) async fn lend_socket(
-        &self,
-        socket: impl ReceiveNow + 'static,
-        handle: &Rc<SocketHandle>,
-        receiver: Receiver,
-        exchange_echoes: impl FnMut(u64, Option<u8>),
-    ) -> Result<Receiver, Option<ReadError>> {
         let reading = Reading { receiver, opener: handle.replace_opener(None) };
         let slot = Slot::lend(&self.peer.transport.shared, &self.peer.shared, socket, reading);
-        self.leased.replace(Some((Arc::clone(&slot), Rc::clone(handle))));
-        match self.follow(&slot, handle, exchange_echoes).await {
+        self.leased.replace(Some((Arc::clone(&slot), Rc::clone(&handle))));
+        match self.follow(&slot, from).await {
             End::Returned(reading) => {
                 handle.replace_opener(reading.opener);
                 self.returned_at.set(Some(reading.receiver.decoder.link_heartbeats()));
@@ -85,24 +72,24 @@ impl Lessor {
     }
 
     /// Handles the thread's news until the lease has ended, or the link is closed.
-    async fn follow(
-        &self,
-        slot: &Slot,
-        handle: &SocketHandle,
-        mut exchange_echoes: impl FnMut(u64, Option<u8>),
-    ) -> End {
+    async fn follow(&self, slot: &Slot, from: &mut Established<impl Wire>) -> End {
         loop {
             slot.signal.raised().await;
             let news = slot.take_news();
-            exchange_echoes(news.heartbeats, news.echo);
-            if let Some((arrival, mut batch)) = news.for_core {
-                self.offers.with_delivery(|delivery| delivery.receive(arrival, &mut batch));
+            if let Some(signals) = news.signals {
+                from.take_signals(signals);
             }
+            // This also grants the credit that the signals allow.
+            self.offers.with_delivery(|delivery| {
+                if let Some((arrival, mut batch)) = news.for_core {
+                    delivery.receive(arrival, &mut batch);
+                }
+            });
             if let Some(end) = news.end {
                 self.leased.replace(None);
                 return end;
             }
-            if handle.is_shut_down() {
+            if from.conn.socket().is_shut_down() {
                 slot.close();
                 return End::Failed(ReadError::Eof);
             }

@@ -6,35 +6,42 @@ use std::rc::Rc;
 use std::time::Instant;
 
 use super::context::PeerContext;
+use super::writer::Writer;
 use crate::proto::codec::StreamKind;
+use crate::rules::Rule;
 use crate::runtime::clock;
 use crate::shared::receive::Delivery;
 
 pub(super) struct Offers {
     peer: Rc<PeerContext>,
     delivery: RefCell<Delivery>,
+    /// It grants the credit for what the engine has taken.
+    of_urgent: Rc<Writer>,
     is_running: Cell<bool>,
     /// For each stream, true if the application has panicked while its reader waited.
     has_panicked: [Cell<bool>; 2],
 }
 
 impl Offers {
-    pub(super) fn new(peer: &Rc<PeerContext>) -> Rc<Self> {
+    pub(super) fn new(peer: &Rc<PeerContext>, writers: &[Rc<Writer>; 2]) -> Rc<Self> {
         Rc::new(Self {
             peer: Rc::clone(peer),
             delivery: RefCell::new(Delivery::new(&peer.transport.shared, &peer.shared)),
+            of_urgent: Rc::clone(&writers[StreamKind::Message as usize]),
             is_running: Cell::new(false),
             has_panicked: Default::default(),
         })
     }
 
-    /// Calls `work`, and schedules the offers that it has made necessary.
+    /// Calls `work`, and schedules the offers and the credit that it has made necessary.
     #[inline]
     pub(super) fn with_delivery<T>(self: &Rc<Self>, work: impl FnOnce(&mut Delivery) -> T) -> T {
         let mut delivery = self.delivery.borrow_mut();
         let result = work(&mut delivery);
-        if delivery.take_needs_offer() {
-            drop(delivery);
+        let needs_offer = delivery.take_needs_offer();
+        drop(delivery);
+        self.grant_credit();
+        if needs_offer {
             if self.is_running.replace(true) {
                 self.peer.waits.recheck();
             } else {
@@ -59,10 +66,16 @@ impl Offers {
                 }
             }
             self.delivery.borrow_mut().offer_to_due_groups();
+            self.grant_credit();
             peer.waits.recheck();
         }
         self.is_running.set(false);
         peer.waits.recheck();
+    }
+
+    #[inline]
+    fn grant_credit(&self) {
+        self.of_urgent.grant_credit(|| self.delivery.borrow().lists.urgent_cost());
     }
 
     fn held_until(&self, kind: StreamKind) -> Option<Instant> {
@@ -72,17 +85,35 @@ impl Offers {
 
     /// True while this stream must not be read. A paused peer's messages are read, to be rejected.
     pub(super) fn holds(&self, kind: StreamKind) -> bool {
-        self.held_until(kind).is_some() && !self.peer.is_stopping() && !self.peer.shared.faults.is_paused()
+        let has_credit = || {
+            kind == StreamKind::Message
+                && self.of_urgent.has_credits()
+                && !self.delivery.borrow().lists.exceeds_credit()
+        };
+        self.held_until(kind).is_some()
+            && !has_credit()
+            && !self.peer.is_stopping()
+            && !self.peer.shared.faults.is_paused()
     }
 
-    /// Waits until the stream may be read. Returns false if the application has panicked meanwhile.
-    pub(super) async fn wait_for_application(self: &Rc<Self>, kind: StreamKind) -> bool {
+    /// Waits until the stream may be read, or its connection is closed. Returns false if the application has panicked meanwhile.
+    pub(super) async fn wait_for_application(
+        self: &Rc<Self>,
+        kind: StreamKind,
+        is_closed: impl Fn() -> bool,
+    ) -> bool {
         self.has_panicked[kind as usize].set(false);
         // A read can make a stream held again, without any offer.
         if !self.is_running.replace(true) {
             self.peer.spawn("offers", Rc::clone(self).run());
         }
-        self.peer.waits.unless(|| !self.holds(kind), pending::<()>()).await;
+        self.peer
+            .waits
+            .unless(
+                || !self.holds(kind) || is_closed() && Rule::HeldLinkEndsWithWriter.holds(),
+                pending::<()>(),
+            )
+            .await;
         !self.has_panicked[kind as usize].take()
     }
 

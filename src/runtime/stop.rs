@@ -4,6 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
@@ -12,30 +13,50 @@ use crate::sync::{Completion, Waiter};
 /// Completes when a transport, a peer or the cores have stopped. Block in [`StopHandle::wait`], or await it
 /// on any runtime. Clones refer to the same stop.
 #[derive(Clone, Debug)]
-pub struct StopHandle(Waiter<()>);
+pub struct StopHandle(Waiter<bool>);
 
 /// Held by the parts that are stopping: the [`StopHandle`] completes when the last clone is dropped, which
 /// includes a stopped core dropping a message.
 pub(crate) type StopGuard = Arc<LastGuard>;
 
-pub(crate) struct LastGuard(Arc<Completion<()>>);
+pub(crate) struct LastGuard {
+    /// It is completed with the result of [`StopHandle::is_delivered`].
+    stopped: Arc<Completion<bool>>,
+    is_delivered: AtomicBool,
+}
+
+impl LastGuard {
+    pub(crate) fn note_unconfirmed(&self) {
+        self.is_delivered.store(false, Ordering::Relaxed);
+    }
+}
 
 impl Drop for LastGuard {
     fn drop(&mut self) {
-        self.0.complete(());
+        self.stopped.complete(*self.is_delivered.get_mut());
     }
 }
 
 impl StopHandle {
     pub(crate) fn new() -> (Self, StopGuard) {
-        let stopped = Arc::<Completion<()>>::default();
-        (Self(Waiter::new(Arc::clone(&stopped))), Arc::new(LastGuard(stopped)))
+        let stopped = Arc::<Completion<bool>>::default();
+        (
+            Self(Waiter::new(Arc::clone(&stopped))),
+            Arc::new(LastGuard { stopped, is_delivered: AtomicBool::new(true) }),
+        )
     }
 
     /// True if everything has stopped.
     #[must_use]
     pub fn is_complete(&self) -> bool {
         self.wait(Duration::ZERO)
+    }
+
+    /// True if everything has stopped, and each peer has confirmed that it has read all messages of the connections that this stop
+    /// has closed. Only links confirm that, and only with `Config::stream_round_trips` at both ends.
+    #[must_use]
+    pub fn is_delivered(&self) -> bool {
+        self.0.wait(Some(Instant::now())) == Some(true)
     }
 
     /// Waits for at most `timeout` until everything has stopped, and returns true if it has. Never call this
@@ -50,7 +71,7 @@ impl Future for StopHandle {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
-        self.0.poll(cx)
+        self.0.poll(cx).map(drop)
     }
 }
 

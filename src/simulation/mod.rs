@@ -66,9 +66,9 @@ impl Wake for Woken {
 
 impl Member {
     /// `start` starts a transport that does not listen.
-    pub fn start(start: impl FnOnce(&Cores) -> Transport) -> Self {
+    pub fn start(queued_bytes_max: Option<usize>, start: impl FnOnce(&Cores) -> Transport) -> Self {
         now();
-        let cores = Cores::simulated().expect("the process has descriptors left");
+        let cores = Cores::simulated(queued_bytes_max).expect("the process has descriptors left");
         let core = Core::new(Arc::clone(&cores.all()[0]), Spin::Never);
         Core::replace_current(Weak::new());
         core.spawned.replace(Some(Vec::new()));

@@ -9,6 +9,7 @@ use rustc_hash::{FxBuildHasher, FxHashMap};
 use super::rank::Rank;
 use crate::primitives::atomic::{AtomicUsize, Ordering};
 use crate::primitives::{Mutex, MutexGuard};
+use crate::rules::Rule;
 
 /// An item of a send queue.
 pub trait Weighed {
@@ -79,10 +80,14 @@ impl QueueBudget {
         self.bytes.load(Ordering::Relaxed)
     }
 
-    /// Counts an item that is being queued; false if that would exceed the limit. `regardless` disables the
-    /// limit.
-    pub(crate) fn enter(&self, item: &impl Weighed, regardless: bool) -> bool {
-        let bytes_max = if regardless { usize::MAX } else { item.rank().share(self.bytes_max) };
+    /// Counts an item that is being queued; false if that would exceed the limit. `queued` are the bytes in the
+    /// item's queue, or `None` if that is empty, which disables the limit.
+    ///
+    /// A queue leaves as much free as it has. So however many peers do not read, a further one finds room.
+    pub(crate) fn enter(&self, item: &impl Weighed, queued: Option<usize>) -> bool {
+        let left_free = |queued| if Rule::QueueTakesHalfOfBudget.holds() { queued } else { 0 };
+        let share = item.rank().share(self.bytes_max);
+        let bytes_max = queued.map_or(usize::MAX, |queued| share.saturating_sub(left_free(queued)));
         let mut entered = 0;
         let mut enter = |payload| {
             let fits = self.enter_shared(payload, bytes_max);
@@ -194,8 +199,8 @@ mod tests {
         let (budget, large, small) = (QueueBudget::new(usize::MAX), [1; LARGE], [2; LARGE - 1]);
         let item = Item(vec![&large, &small, &large]);
         assert_eq!(item.weight(), 3 * LARGE - 1);
-        assert!(budget.enter(&item, false));
-        assert!(budget.enter(&item, false));
+        assert!(budget.enter(&item, Some(0)));
+        assert!(budget.enter(&item, Some(0)));
         assert_eq!(budget.bytes(), LARGE + 2 * (LARGE - 1));
         leave(&budget, &item);
         assert_eq!(budget.bytes(), LARGE + LARGE - 1);
@@ -212,7 +217,7 @@ mod tests {
             (&memory[LARGE..], 4 * LARGE),
             (&other[LARGE..], 5 * LARGE),
         ] {
-            assert!(budget.enter(&payload, false));
+            assert!(budget.enter(&payload, Some(0)));
             assert_eq!(budget.bytes(), bytes);
         }
     }
@@ -220,15 +225,18 @@ mod tests {
     #[test]
     fn an_item_beyond_the_limit_is_rejected_and_not_counted() {
         let (budget, one, two) = (QueueBudget::new(2 * LARGE), [1; LARGE], [2; LARGE]);
-        assert!(budget.enter(&&one[..], false));
+        assert!(budget.enter(&&one[..], Some(0)));
         let too_large = Item(vec![&one, &two, &[3]]);
-        assert!(!budget.enter(&too_large, false));
+        assert!(!budget.enter(&too_large, Some(0)));
         assert_eq!(budget.bytes(), LARGE);
-        assert!(budget.enter(&too_large, true), "regardless");
+        assert!(budget.enter(&too_large, None), "its queue is empty");
         assert_eq!(budget.bytes(), 2 * LARGE + 1);
-        assert!(budget.enter(&Item(vec![&one, &two]), false), "payloads that are queued already add nothing");
-        assert!(budget.enter(&Item(vec![]), false), "nor does an empty item");
-        assert!(!budget.enter(&Item(vec![&[4]]), false));
+        assert!(
+            budget.enter(&Item(vec![&one, &two]), Some(0)),
+            "payloads that are queued already add nothing"
+        );
+        assert!(budget.enter(&Item(vec![]), Some(0)), "nor does an empty item");
+        assert!(!budget.enter(&Item(vec![&[4]]), Some(0)));
         for item in [too_large, Item(vec![&one, &two]), Item(vec![&one])] {
             leave(&budget, &item);
         }
@@ -239,7 +247,7 @@ mod tests {
     fn an_emptied_table_frees_its_memory() {
         let (budget, memory) = (QueueBudget::new(usize::MAX), vec![1; 10_000 + LARGE]);
         let payloads = || (0..10_000).map(|at| &memory[at..at + LARGE]);
-        payloads().for_each(|payload| assert!(budget.enter(&payload, false)));
+        payloads().for_each(|payload| assert!(budget.enter(&payload, Some(0))));
         payloads().for_each(|payload| leave(&budget, &payload));
         assert_eq!(budget.bytes(), 0);
         for table in &budget.tables {

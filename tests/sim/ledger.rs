@@ -57,7 +57,7 @@ pub(crate) struct Run {
     pair: Pair,
     topic: Topic,
     numbers: Range<usize>,
-    /// How many of them a stream has accepted, and for which connection.
+    /// How many of them a stream has accepted, and for which connection. They have none if they wait for the first link.
     accepted: usize,
     end: Option<End>,
 }
@@ -86,10 +86,10 @@ impl Ledger {
         (run, messages)
     }
 
-    pub(crate) fn accept(&mut self, run: usize, accepted: usize, end: End) {
+    pub(crate) fn accept(&mut self, run: usize, accepted: usize, end: Option<End>) {
         let run = &mut self.runs[run];
         run.accepted = accepted;
-        run.end = Some(end);
+        run.end = end;
     }
 
     pub(crate) fn report_loss(&mut self, pair: Pair, priority: Priority) {
@@ -216,8 +216,8 @@ impl Ledger {
         }
     }
 
-    /// Each connection delivers a prefix of what was accepted for it, and all of that if it is still open. Each message that is
-    /// missing otherwise was reported, unless the network or an exit may have lost it.
+    /// Each connection delivers a prefix of what was accepted for it, and all of that if it is still open or was confirmed. Each
+    /// message that is missing otherwise was reported, unless the network or an exit may have lost it.
     fn check_losses(&self, pair: Pair) {
         let mut by_end: BTreeMap<End, Vec<&Run>> = BTreeMap::new();
         let mut refused = 0;
@@ -232,7 +232,7 @@ impl Ledger {
         let mut gaps = 0;
         let mut unwritten = 0;
         for (end, runs) in by_end {
-            let is_open = !end.is_cut();
+            let is_open = !end.is_cut() || end.with_pipe(|pipe| pipe.is_confirmed);
             let prefix_end = if is_open { usize::MAX } else { self.end_of_delivered(&runs) };
             let in_prefix = self.count_missing(&runs, prefix_end);
             gaps += in_prefix;

@@ -17,6 +17,9 @@ pub(crate) const PRIORITIES: [Priority; 2] = [Priority::Urgent, Priority::Bulk];
 /// The numbers of messages are multiplied by this prime, so that no flipped bit turns one into another.
 const SPACING: u64 = 1_021;
 
+/// A longer body consists of several payloads.
+const PAYLOAD_BYTES_MAX: usize = 1 << 20;
+
 /// Data in which a shifted slice never matches by chance.
 static FILLER: LazyLock<Bytes> = LazyLock::new(|| {
     let words = (0..1_u64 << 18).map(|number| number.wrapping_mul(0x9e37_79b9_7f4a_7c15).to_le_bytes());
@@ -64,13 +67,21 @@ pub(crate) fn make(
     irregular: f64,
 ) -> Message {
     let commit = number as u64 * SPACING;
-    let payload =
-        |part: u64| FILLER.slice((number * 8_191 + part as usize * 131) % (1 << 19)..).slice(..bytes);
+    let payload = |part: u64| {
+        FILLER
+            .slice((number * 8_191 + part as usize * 131) % (1 << 19)..)
+            .slice(..bytes.min(PAYLOAD_BYTES_MAX))
+    };
     let (kind, [from, to]) = match topic {
         Topic::Raft(kind) => (kind, members.map(|member| IDS[member].0)),
         Topic::Group(_, kind) => (kind, members.map(|member| replica(member).0)),
         Topic::Bytes(_) | Topic::Request(_) => {
-            return of_body(&[&commit.to_le_bytes(), &payload(0)[..]].concat().into());
+            let mut body = commit.to_le_bytes().to_vec();
+            for part in 0..bytes.div_ceil(PAYLOAD_BYTES_MAX) {
+                body.extend_from_slice(&payload(part as u64));
+            }
+            body.truncate(size_of_val(&commit) + bytes);
+            return of_body(&body.into());
         }
     };
     let mut message = Message {

@@ -12,7 +12,7 @@ use raftring::proto::peer_url::PeerUrls;
 use raftring::proto::picker::Picker;
 use raftring::proto::version::Versions;
 use raftring::simulation::{Inputs, Member};
-use raftring::{ClusterId, Config, Group, MemberId, StreamKind, Transport};
+use raftring::{ClusterId, Config, Group, MemberId, StopHandle, StreamKind, Transport};
 
 use crate::application::Application;
 use crate::chance::{elapsed, ms, random};
@@ -28,7 +28,7 @@ const CLUSTER: ClusterId = ClusterId(0xc1);
 /// How long a server waits for a request.
 const HEAD_TIMEOUT: Duration = ms(5_000);
 
-pub(crate) const FRAME_BYTES_MAX: usize = 16 << 20;
+pub(crate) const FRAME_BYTES_MAX: usize = 72 << 20;
 
 pub(crate) struct Node {
     pub(crate) host: Rc<Host>,
@@ -55,7 +55,7 @@ fn start_member(index: usize, plan: &Plan) -> (Member, Option<Engine>) {
     config.frames.frame_bytes_max = FRAME_BYTES_MAX;
     config.observer = Arc::new(application);
     let mut engine = None;
-    let member = Member::start(|cores| {
+    let member = Member::start(plan.queued_bytes_max, |cores| {
         if let Some(face) = plan.faces[index] {
             let inputs = Inputs::start(config, cores, face);
             return engine.insert(Engine::new(index, inputs)).peers.transport().clone();
@@ -154,19 +154,17 @@ impl Node {
         }
     }
 
-    /// Begins to end all streams in order. Call this in a turn.
-    pub(crate) fn stop(&self) {
+    /// Begins to end all streams in order, and returns the stop of each peer. Call this in a turn.
+    pub(crate) fn stop(&self) -> Vec<StopHandle> {
         self.host.is_stopping.set(true);
         for end in self.open_ends() {
             end.with(|connection| connection.may_close = true);
             end.with_pipe(|pipe| pipe.may_end_in_order = true);
         }
-        for ((_, kind), stream) in &self.streams {
-            if *kind == StreamKind::Message {
-                stream.peer.stop();
-            }
-        }
+        let of_each_peer = self.streams.iter().filter(|((_, kind), _)| *kind == StreamKind::Message);
+        let stops = of_each_peer.map(|(_, stream)| stream.peer.stop()).collect();
         self.transport().stop();
+        stops
     }
 
     pub(crate) fn open_ends(&self) -> Vec<End> {

@@ -22,6 +22,8 @@ pub(crate) struct Plan {
     pub(crate) post_fallback: bool,
     pub(crate) dialect: Dialect,
     pub(crate) queue_messages_max: Option<usize>,
+    /// The budget of all queues of a member.
+    pub(crate) queued_bytes_max: Option<usize>,
     /// Bytes that the sender's kernel takes before the receiver reads.
     pub(crate) socket_bytes_max: Option<usize>,
     /// Some reads and writes move at most this many bytes.
@@ -72,6 +74,7 @@ impl Plan {
             post_fallback: chance(0.5),
             dialect: one_of(&Dialect::ALL),
             queue_messages_max: one_of(&[None, Some(16)]),
+            queued_bytes_max: one_of(&[None, None, Some(1 << 20)]),
             socket_bytes_max: Some(one_of(&[tiny, 16 << 10, 256 << 10, 4 << 20])),
             transfer_bytes_max: one_of(&[Some(64), Some(1 << 10), Some(64 << 10), None]),
             delay_max,

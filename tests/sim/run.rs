@@ -35,6 +35,10 @@ pub(crate) fn run(plan: Plan) {
     note("runs", plan);
     let mut world = World::new(plan);
     apply_load(&mut world);
+    if plan.has_engines {
+        wait_for_urgent_links(&world);
+    }
+    set_appetite(|_, _| true);
     cut_corrupt_connections(&world);
     let connections = wait_for_recovery(&world);
     send_fresh_messages(&world);
@@ -53,7 +57,7 @@ fn apply_load(world: &mut World) {
     let paused_until = Rc::new([const { Cell::new(ms(0)) }; 3]);
     let pauses = Rc::clone(&paused_until);
     let hesitates = one_of(&[0.0, 0.001, 0.1]);
-    set_appetite(move |member, _| plan.is_calm() || elapsed() >= pauses[member].get() && !chance(hesitates));
+    set_appetite(move |member, _| elapsed() >= pauses[member].get() && !plan.strikes(hesitates));
     let steps = one_of(&[30, 100, 400]);
     let rarely = |times: &[f64]| one_of(times) / f64::from(steps);
     let restarts = rarely(&[0.0, 0.0, 1.0, 2.0]);
@@ -66,7 +70,7 @@ fn apply_load(world: &mut World) {
         if chance(restarts) {
             restart(world, member);
         } else if chance(pauses) {
-            let longest = one_of(&[ms(100), 2 * WRITE_TIMEOUT]);
+            let longest = one_of(&[ms(100), 2 * WRITE_TIMEOUT, 100 * WRITE_TIMEOUT]);
             paused_until[member].set(elapsed() + random(ms(0)..longest));
         } else if chance(delays) {
             toggle_delay(&world.nodes[member]);
@@ -159,8 +163,11 @@ fn restart(world: &mut World, member: usize) {
             end.inject(fault);
         }
     }
-    world.on_core(member, || node.stop());
-    world.run_for(if fault.is_none() { ms(100) } else { ms(0) });
+    if fault.is_none() {
+        world.stop(member);
+    } else {
+        world.on_core(member, || drop(node.stop()));
+    }
     for end in node.open_ends() {
         end.with_pipe(|pipe| pipe.is_abandoned = true);
         end.hang_up();
@@ -209,6 +216,15 @@ fn recovery_bound(plan: &Plan) -> Duration {
         bound += ms(60_000);
     }
     bound + 10 * plan.delay_max
+}
+
+/// Engines that take nothing still notice a dead `message` link, and replace it.
+fn wait_for_urgent_links(world: &World) {
+    let deadline = elapsed() + recovery_bound(&world.plan);
+    while world.connections_of(&[StreamKind::Message]).is_none() {
+        assert!(elapsed() < deadline, "the urgent links wait for an application");
+        world.run_for(ms(50));
+    }
 }
 
 /// Returns the connections, when all are up and have nothing on its way.

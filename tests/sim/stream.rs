@@ -1,6 +1,7 @@
 //! The connections of one stream: stands in for the dials of `src/peer/dial.rs` and `src/peer/reader.rs`.
 
 use std::cell::{Cell, RefCell};
+use std::io::ErrorKind;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -151,13 +152,15 @@ impl Stream {
         }
         // A lease that its core closes ends with `Eof` at any byte, even if that is not decoded yet.
         let may_be_leased = self.host.plan.faces[self.host.index].is_some();
-        end.other().with_pipe(|pipe| pipe.is_decoded = !may_be_leased);
+        let was_held = error == ReadError::Connection(ErrorKind::ConnectionAborted);
+        end.other().with_pipe(|pipe| pipe.is_decoded = !may_be_leased && !was_held);
         let is_corrupt = end.with(|connection| connection.is_corrupt);
         let (what, is_explained) = match error {
             ReadError::Eof if may_be_leased && end.is_shut_down() => ("closed leases", true),
             ReadError::Eof => ("orderly ends", end.other().with_pipe(|pipe| pipe.may_end_in_order)),
             ReadError::UnexpectedEof | ReadError::Connection(_) => ("broken connections", true),
             ReadError::Silent => ("silences", true),
+            ReadError::Unacknowledged => ("dead links", end.is_cut()),
             ReadError::TooSlow => ("slow frames", false),
             _ => ("broken frames", false),
         };
@@ -231,7 +234,7 @@ impl Stream {
             LinkAnswer::Stream => fall_back(NoLinkReason::NotConfirmed),
         }
         note("streams", end);
-        let connection = Connection::of_stream(Arc::new(end), BodyDecoder::new(established.framing));
+        let connection = self.peer.dialled_stream(Arc::new(end), BodyDecoder::new(established.framing));
         Some(Established { end, connection, rest: handshake.rest.clone(), link: None })
     }
 

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use bytes::{Buf, Bytes};
 use raftring::buf::{BLOCK_BYTES, Chain};
+use raftring::proto::connection::Retransmitting;
 use raftring::simulation::{Socket, advance, now};
 
 use crate::chance::{chance, count, elapsed, ms, note, one_of, random, us};
@@ -49,6 +50,8 @@ pub(crate) enum Fault {
     Close,
     /// From now on the bytes of one direction or of both are lost without an error.
     Vanish,
+    /// The same for both directions, behind a proxy that still acknowledges them.
+    Swallow,
     /// A bit of the next bytes flips. Plain HTTP has no checksum to detect it.
     Corrupt,
     /// Nothing arrives for this long.
@@ -79,6 +82,8 @@ pub(crate) struct Pipe {
     closes_at: Option<Instant>,
     paused_until: Option<Instant>,
     vanishes: bool,
+    /// The time of the last fault that loses packets.
+    lossy_since: Option<Instant>,
     corrupts_next: bool,
     /// The writer waits for room.
     pub(crate) is_blocked: bool,
@@ -88,6 +93,8 @@ pub(crate) struct Pipe {
     pub(crate) is_decoded: bool,
     /// The writer's process has exited, and could not report what it lost.
     pub(crate) is_abandoned: bool,
+    /// The writer's stop has said that all was delivered.
+    pub(crate) is_confirmed: bool,
 }
 
 /// One end of a connection.
@@ -137,7 +144,7 @@ impl Network {
         for (fault, probability) in [
             (Fault::Reset, plan.reset),
             (Fault::Close, plan.close),
-            (Fault::Vanish, plan.vanish),
+            (one_of(&[Fault::Vanish, Fault::Swallow]), plan.vanish),
             (Fault::Corrupt, plan.corrupt),
             (Fault::Pause(pause), plan.pause),
         ] {
@@ -171,6 +178,13 @@ impl Network {
                 note("half open", connection);
                 for side in one_of(&[&[0, 1][..], &[0], &[1]]) {
                     it.pipes[*side].vanishes = true;
+                    it.pipes[*side].lossy_since = Some(now());
+                }
+            }
+            Fault::Swallow => {
+                note("half open", connection);
+                for pipe in &mut it.pipes {
+                    pipe.vanishes = true;
                 }
             }
             Fault::Corrupt => it.pipes[random(0..2)].corrupts_next = true,
@@ -179,6 +193,7 @@ impl Network {
                 wake_at += if self.plan.is_calm() { time } else { time.min(self.plan.calm_at - elapsed()) };
                 for pipe in &mut it.pipes {
                     pipe.paused_until = Some(wake_at);
+                    pipe.lossy_since = Some(now());
                 }
             }
         }
@@ -368,6 +383,20 @@ impl Socket for End {
                 _ => is_over.then_some(0),
             }
         })
+    }
+
+    fn retransmitting(&self) -> Option<Retransmitting> {
+        let round_trip = 2 * network(|network| network.plan.delay_max);
+        self.with_pipe(|pipe| {
+            let is_losing = pipe.unacked > 0 && (pipe.vanishes || !pipe.has_arrived(now()));
+            let since = pipe.lossy_since.filter(|_| is_losing)?;
+            Some(Retransmitting { unacknowledged_for: now() - since, round_trip })
+        })
+    }
+
+    /// A pause stands for an outage of the path.
+    fn can_connect_again(&self) -> bool {
+        self.with_pipe(|pipe| pipe.has_arrived(now()))
     }
 
     fn shutdown(&self) {

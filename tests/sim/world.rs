@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use raftring::raftpb::Message;
 use raftring::simulation::{advance, now};
-use raftring::{LinkStats, Response, StreamKind};
+use raftring::{LinkStats, Response, StopHandle, StreamKind};
 
-use crate::chance::{chance, elapsed, ms, us};
+use crate::chance::{chance, elapsed, ms, note, us};
 use crate::engine::Engine;
 use crate::host::IDS;
 use crate::ledger::ledger;
@@ -21,6 +21,9 @@ use crate::wire::{End, network};
 
 /// An encoded message waits at most this long for its write, unless the socket is full.
 pub(crate) const HELD_MAX: Duration = ms(2);
+
+/// The documented limit on a stop, and two ticks.
+const STOP_BOUND: Duration = ms(5_200);
 
 pub(crate) const REQUEST_TIMEOUT: Duration = ms(3_000);
 
@@ -108,9 +111,13 @@ impl World {
 
     /// The connection of each stream, if both of its ends use it, and it is a link wherever that is possible.
     pub(crate) fn connections(&self) -> Option<Vec<End>> {
+        self.connections_of(&StreamKind::ALL)
+    }
+
+    pub(crate) fn connections_of(&self, kinds: &[StreamKind]) -> Option<Vec<End>> {
         let mut ends = Vec::new();
         for (from, node) in self.nodes.iter().enumerate() {
-            for (&(to, kind), stream) in &node.streams {
+            for (&(to, kind), stream) in node.streams.iter().filter(|((_, kind), _)| kinds.contains(kind)) {
                 let end = stream.written().filter(|end| !end.is_cut())?;
                 let is_read = self.stream(to, from, kind).read() == Some(end.other());
                 if !is_read || self.stats(from, to, kind).is_link != self.plan.may_link(from, to) {
@@ -120,6 +127,25 @@ impl World {
             }
         }
         Some(ends)
+    }
+
+    /// Stops a member in order. Returns true if it says that all was delivered, which the ledger will check.
+    pub(crate) fn stop(&self, member: usize) -> bool {
+        let node = &self.nodes[member];
+        let deadline = now() + STOP_BOUND;
+        let ends = Vec::from_iter(node.streams.values().filter_map(|stream| stream.written()));
+        let mut stops = Vec::new();
+        self.on_core(member, || stops = node.stop());
+        while !stops.iter().all(StopHandle::is_complete) {
+            assert!(now() < deadline, "a stop takes too long");
+            self.run_for(ms(10));
+        }
+        let is_delivered = stops.iter().all(StopHandle::is_delivered);
+        note(if is_delivered { "confirmed stops" } else { "unconfirmed stops" }, member);
+        for end in ends {
+            end.with_pipe(|pipe| pipe.is_confirmed = is_delivered);
+        }
+        is_delivered
     }
 
     /// Sends `count` messages to each of these peers, in one call if their kind allows that. Returns how many the streams accept.
@@ -146,8 +172,11 @@ impl World {
         for (run, to, kind, before) in runs {
             let accepted = taken(to, kind) - before;
             if accepted > 0 {
-                let end =
-                    self.stream(from, to, kind).written().expect("only a stream that is up accepts messages");
+                let end = self.stream(from, to, kind).written();
+                assert!(
+                    end.is_some() || matches!(topic, Topic::Bytes(_)),
+                    "only an engine's bytes wait for a link"
+                );
                 ledger(|ledger| ledger.accept(run, accepted, end));
                 total += accepted;
             }
@@ -180,7 +209,8 @@ impl World {
         for (&(to, kind), stream) in &node.streams {
             let stats = self.stats(from, to, kind);
             let is_free = stream.written().is_some_and(|end| !end.with_pipe(|pipe| pipe.is_blocked));
-            if is_free && stats.unflushed_bytes + stats.queued_messages > 0 {
+            let queued = if stream.peer.awaits_credit(kind) { 0 } else { stats.queued_messages };
+            if is_free && stats.unflushed_bytes + queued > 0 {
                 assert!(node.host.member.wakes_at() <= now() + HELD_MAX, "no write is due for {stats:?}");
             }
         }

@@ -248,13 +248,14 @@ fn each_refusal_names_its_cause() {
     let send = |size| one.send(Priority::Urgent, 0, size);
     assert_eq!(send(8), Err(SendError::UnknownPeer));
     one.add(2, "http://127.0.0.1:1".to_owned());
-    assert_eq!(send(8), Err(SendError::NotConnected));
+    // The first messages wait for the first link.
+    wait_until("the link is given up", || send(8) == Err(SendError::NotConnected));
     assert_eq!(send(64 << 10), Err(SendError::TooLarge));
     wait_until("the refusal is counted", || {
         peer_stats(&one.transport, 2).dropped_of(DropReason::NoStream, MessageClass::Other) == 1
     });
     assert!(one.transport.metrics_text().contains(r#"Reason="no_stream",Class="other"} 1"#));
-    assert_eq!(one.reports(), [0, 0]);
+    assert_eq!(one.reports()[Priority::Bulk as usize], 0, "no bulk message has waited");
 
     for (has_links, refusal) in [(false, SendError::NoLink), (true, SendError::Unsupported)] {
         let two = Member::start(2, &cores, ([127, 0, 0, 1], 0).into(), |config| config.links = has_links);

@@ -56,11 +56,23 @@ impl Sealer {
     /// Appends a whole chain to `sealed`, encrypted into full records. Each byte is copied once. Fails when a
     /// TLS 1.2 key has reached its safe record limit: the connection must then be replaced.
     pub(crate) fn seal(&mut self, plain: &Chain, sealed: &mut Chain) -> io::Result<()> {
-        let slices: SmallVec<[&[u8]; INLINE_SLICES]> =
-            plain.slices().flat_map(|slice| slice.chunks(SLICE_BYTES_MAX)).collect();
+        self.seal_front(plain, plain.len(), sealed)
+    }
+
+    /// Like [`Sealer::seal`], for the first `bytes` of the chain.
+    pub(crate) fn seal_front(&mut self, plain: &Chain, bytes: usize, sealed: &mut Chain) -> io::Result<()> {
+        let mut slices = SmallVec::<[&[u8]; INLINE_SLICES]>::new();
+        let mut collected = 0;
+        for slice in plain.slices().flat_map(|slice| slice.chunks(SLICE_BYTES_MAX)) {
+            slices.push(slice);
+            collected += slice.len();
+            if collected >= bytes {
+                break;
+            }
+        }
         // The next record begins at byte `start` of slice `first`.
         let (mut first, mut start) = (0, 0);
-        let mut left = plain.len();
+        let mut left = bytes;
         while left > 0 {
             self.refresh(sealed)?;
             let end = start + left.min(RECORD_BYTES_MAX);

@@ -1,5 +1,5 @@
 //! Stands in for the tasks of a peer that use sockets, in a [simulation](crate::simulation). They drive the real [`Writer`],
-//! receiver, lessor, [`Offers`] and [`Delays`]. The simulator itself dials, and every POST fails.
+//! [`ReadLoop`], [`Offers`] and [`Delays`]. The simulator itself dials, and every POST fails.
 
 #![allow(missing_docs, missing_debug_implementations, reason = "only the simulator uses this")]
 
@@ -13,24 +13,28 @@ use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 pub use self::reader::Connection;
-use self::reader::Reader;
+use self::reader::{Reader, SimulatedWire};
 pub use self::socket::Socket;
 pub(crate) use self::socket::until;
+use super::closing;
 use super::context::{PeerContext, TransportContext};
 use super::delays::Delays;
 use super::dial::carries;
+use super::established::Incoming;
 use super::offers::Offers;
+use super::read_loop::ReadLoop;
 use super::writer::{Writer, Writing};
 use crate::event::{DropReason, Event};
 use crate::metrics::RoundTrips;
-use crate::net::conn::SocketHandle;
 use crate::net::stream_socket::StreamSocket;
 use crate::proto::codec::StreamKind;
 use crate::proto::codec::link::Hello;
+use crate::proto::http::body::BodyDecoder;
 use crate::proto::status::Action;
 use crate::proto::stream::{BodyFraming, ReadError, StreamFormat};
 use crate::runtime::core::{Core, CoreService};
 use crate::runtime::message::Dirty;
+use crate::runtime::stop::StopHandle;
 use crate::shared::drop_policy::drain;
 use crate::shared::peer::PeerShared;
 use crate::shared::stats::LinkStats;
@@ -41,7 +45,7 @@ pub struct Peer {
     writers: [Rc<Writer>; 2],
     offers: Rc<Offers>,
     delays: Rc<Delays>,
-    readers: [Reader; 2],
+    readers: [Rc<Reader>; 2],
 }
 
 impl Peer {
@@ -49,11 +53,13 @@ impl Peer {
         let slot = transport.core.free_slot();
         shared.slot.store(slot, Ordering::Release);
         let context = PeerContext::new(transport, shared);
-        let offers = Offers::new(&context);
+        let writers = StreamKind::ALL.map(|kind| Writer::new(&context, kind));
+        let offers = Offers::new(&context, &writers);
+        let read_loop = |kind| ReadLoop::new(&context, &writers[kind as usize], &offers, kind);
         let peer = Rc::new(Self {
-            writers: StreamKind::ALL.map(|kind| Writer::new(&context, kind)),
             delays: Delays::new(&context, &offers),
-            readers: StreamKind::ALL.map(|kind| Reader::new(&context, &offers, kind)),
+            readers: StreamKind::ALL.map(|kind| Reader::new(&context, kind, read_loop(kind))),
+            writers,
             offers,
             context,
         });
@@ -73,6 +79,10 @@ impl Peer {
         self.context.shared.sender(kind).is_up()
     }
 
+    pub fn awaits_credit(&self, kind: StreamKind) -> bool {
+        self.context.shared.sender(kind).state.claim().writer.awaits_credit()
+    }
+
     /// See [`Writer::wait_to_replace`].
     pub async fn wait_to_replace(&self, kind: StreamKind, is_link: bool) -> bool {
         self.writers[kind as usize].wait_to_replace(is_link).await
@@ -80,8 +90,8 @@ impl Peer {
 
     /// Writes one of etcd's streams, whose response head is written, and reads its echoes.
     pub fn serve_stream(&self, kind: StreamKind, socket: Arc<dyn Socket>, framing: BodyFraming) {
-        let writing =
-            self.write(kind, &socket, Rc::default(), Carries::Messages, StreamFormat::Etcd(framing));
+        let writing = self.writers[kind as usize].begin(Rc::default());
+        self.write(&writing, &socket, Carries::Messages, StreamFormat::Etcd(framing));
         let core = Rc::clone(&self.context.transport.core);
         self.context.spawn("stream watch", async move {
             let mut echo = [0];
@@ -96,24 +106,25 @@ impl Peer {
 
     /// Writes on a link, and returns it to be read.
     pub fn serve_link(&self, kind: StreamKind, socket: Arc<dyn Socket>, theirs: &Hello) -> Connection {
-        let handle = Rc::default();
-        let writing = self.write(kind, &socket, Rc::clone(&handle), carries(theirs), StreamFormat::Link);
-        Connection::of_link(socket, handle, writing)
+        let wire = self.wire(socket);
+        let writing = self.writers[kind as usize].begin_link(Rc::clone(&wire.handle), theirs);
+        self.write(&writing, &wire.socket, carries(theirs), StreamFormat::Link);
+        Connection { wire, incoming: Incoming::Link(theirs.links, writing) }
     }
 
-    fn write(
-        &self,
-        kind: StreamKind,
-        socket: &Arc<dyn Socket>,
-        handle: Rc<SocketHandle>,
-        carries: Carries,
-        format: StreamFormat,
-    ) -> Writing {
-        let writing = self.writers[kind as usize].begin(handle);
+    /// Returns one of etcd's streams to be read.
+    pub fn dialled_stream(&self, socket: Arc<dyn Socket>, body: BodyDecoder) -> Connection {
+        Connection { wire: self.wire(socket), incoming: Incoming::Stream(body) }
+    }
+
+    fn wire(&self, socket: Arc<dyn Socket>) -> SimulatedWire {
+        SimulatedWire { core: Rc::clone(&self.context.transport.core), socket, handle: Rc::default() }
+    }
+
+    fn write(&self, writing: &Writing, socket: &Arc<dyn Socket>, carries: Carries, format: StreamFormat) {
         writing.attach(carries, format, StreamSocket::new(Arc::clone(socket), None), true);
         let core = Rc::clone(&self.context.transport.core);
         self.context.spawn("writer", write_chains(core, writing.clone(), Arc::clone(socket)));
-        writing
     }
 
     /// Reads a connection until it closes. `rest` has followed the handshake.
@@ -122,17 +133,22 @@ impl Peer {
     }
 
     /// Ends the streams in order, as when the transport stops. Call this in a turn.
-    pub fn stop(&self) {
+    pub fn stop(&self) -> StopHandle {
         let context = &self.context;
         context.begin_stop();
         context.shared.stopped.store(true, Ordering::Release);
         context.report_dropped();
         self.delays.end();
         for kind in StreamKind::ALL {
-            self.writers[kind as usize].end(context.transport.shared.config.write_timeout);
+            let reader = Rc::clone(&self.readers[kind as usize]);
+            reader.reading.lessor.recall();
+            closing::close(context, &self.writers[kind as usize], move || reader.stop());
             self.offers.with_delivery(|delivery| delivery.end(kind));
         }
         context.waits.recheck();
+        let (stopped, guard) = StopHandle::new();
+        closing::report(context, guard);
+        stopped
     }
 }
 
@@ -172,7 +188,7 @@ impl CoreService for Peer {
             Dirty::Stream(kind) => self.writers[kind as usize].take_up_work(),
             Dirty::Drops => {}
             Dirty::Waiting => self.offers.offer_now(),
-            Dirty::Lease(kind) => self.readers[kind as usize].lessor.recall(),
+            Dirty::Lease(kind) => self.readers[kind as usize].reading.lessor.recall(),
         }
     }
 

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use crate::buf::Chain;
 use crate::net::stream_socket::{ReceiveNow, SendNow};
 use crate::net::tls::Opener;
+use crate::proto::connection::Retransmitting;
 use crate::runtime::core::Core;
 
 /// One end of a simulated connection. No call blocks.
@@ -26,6 +27,11 @@ pub trait Socket: Send + Sync + fmt::Debug {
     }
 
     fn shutdown(&self);
+
+    fn retransmitting(&self) -> Option<Retransmitting>;
+
+    /// True if a new connection between the same members would work.
+    fn can_connect_again(&self) -> bool;
 }
 
 impl SendNow for Arc<dyn Socket> {

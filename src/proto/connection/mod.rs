@@ -12,8 +12,12 @@ mod inbound;
 mod outage;
 mod outbound;
 mod redial;
+#[cfg(feature = "io")]
+pub(crate) mod session;
+mod stall;
 
 pub use inbound::Inbound;
 pub use outage::Outage;
 pub use outbound::{Admission, Outbound, Ticket};
 pub use redial::Redial;
+pub use stall::{Retransmitting, Stall};

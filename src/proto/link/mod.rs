@@ -6,6 +6,8 @@
 //!   chooses one connection                   uses the one that was chosen
 //! ```
 
+#[cfg_attr(not(feature = "io"), allow(dead_code, reason = "only the transport grants credits"))]
+pub(crate) mod credit;
 mod fallback;
 
 pub use fallback::{Fallback, NoLinkReason};
@@ -14,7 +16,7 @@ pub use super::frame::Part;
 
 use std::time::Instant;
 
-use super::codec::link::{ENGINE, GROUPS, Hello};
+use super::codec::link::{CREDITS, ENGINE, GROUPS, Hello};
 use crate::id::MemberId;
 
 /// An option of `Connection`: offered by the client, confirmed by the server. etcd ignores it.
@@ -54,7 +56,7 @@ impl Negotiation {
 
     /// Tells the peer that the local member takes the bytes of an engine.
     pub const fn announce_engine(&mut self) {
-        self.features |= ENGINE;
+        self.features |= ENGINE | CREDITS;
     }
 
     /// The hello of a client whose offer was confirmed; `None` if a link is up already.

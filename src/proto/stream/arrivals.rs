@@ -29,6 +29,10 @@ impl Backlog {
         Self { messages: messages.len(), bytes: messages.iter().map(Waits::memory).sum() }
     }
 
+    pub const fn bytes(self) -> usize {
+        self.bytes
+    }
+
     pub const fn plus(self, more: Self) -> Self {
         Self { messages: self.messages + more.messages, bytes: self.bytes + more.bytes }
     }
@@ -111,6 +115,10 @@ impl<T: Waits> Arrivals<T> {
     /// True if the application has accepted all messages.
     pub const fn is_empty(&self) -> bool {
         self.waiting.is_empty()
+    }
+
+    pub fn last(&self) -> Option<&T> {
+        self.waiting.last()
     }
 
     pub const fn size(&self) -> Backlog {

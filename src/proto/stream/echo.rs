@@ -20,6 +20,8 @@ pub struct Echoes {
     before: u64,
     sent: u64,
     received: u64,
+    /// The number of the last heartbeat that has its echo.
+    echoed: u64,
     /// Number and time of the heartbeats without an echo yet.
     pending: VecDeque<(u64, Instant)>,
 }
@@ -31,7 +33,7 @@ pub struct TooManyEchoes;
 impl Echoes {
     /// For a connection whose writer has encoded `before` heartbeats on earlier connections.
     pub const fn new(before: u64) -> Self {
-        Self { before, sent: 0, received: 0, pending: VecDeque::new() }
+        Self { before, sent: 0, received: 0, echoed: 0, pending: VecDeque::new() }
     }
 
     /// True if this count includes new heartbeats: then report their time to [`Echoes::handle_heartbeats`].
@@ -46,6 +48,11 @@ impl Echoes {
             self.pending.pop_front();
         }
         self.pending.push_back((self.sent, now));
+    }
+
+    /// True if the heartbeat with which the writer had encoded `heartbeats` has its echo.
+    pub const fn has_echo_of(&self, heartbeats: u64) -> bool {
+        self.before + self.echoed >= heartbeats
     }
 
     /// An echo arrived. Returns the round trips of its heartbeat and of the earlier heartbeats that the
@@ -63,6 +70,7 @@ impl Echoes {
             return Err(TooManyEchoes);
         }
         let found = self.pending.iter().position(|(number, _)| *number as u8 == echo);
+        self.echoed = found.map_or(self.echoed, |found| self.pending[found].0);
         let back = self.pending.drain(..found.map_or(0, |found| found + 1));
         Ok(back.map(move |(_, since)| now.saturating_duration_since(since)))
     }

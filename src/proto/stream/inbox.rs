@@ -25,6 +25,10 @@ const READ_BYTES_MIN: usize = 2 << 10;
 /// The most that one read requests, so that one connection does not delay others on its core.
 const READ_BYTES_MAX: usize = BLOCK_BYTES[BLOCK_BYTES.len() - 1];
 
+/// A frame that outgrows this gets all of its memory at once, so that no turn copies more. The kernel provides the pages of that
+/// memory only as they are filled.
+const COPIED_BYTES_MAX: usize = 8 << 20;
+
 /// The smaller block is used again after this many consecutive reads would have fitted it.
 const SMALL_READS_TO_SHRINK: u8 = 8;
 
@@ -132,7 +136,7 @@ impl Inbox {
 
     /// Makes room for the next read. The next unit needs `need` bytes, and the decoder keeps `kept` bytes of
     /// an incomplete frame. Memory grows with the bytes received, not with the declared length: to at most
-    /// twice what is held.
+    /// twice what is held, until that is [`COPIED_BYTES_MAX`].
     pub(in crate::proto) fn make_room(&mut self, need: usize, kept: usize) -> Result<(), NoRoom> {
         let capacity = self.block.as_ref().expect("not lent").len();
         if kept > READ_BYTES_MAX || !self.share.is_empty() {
@@ -142,10 +146,13 @@ impl Inbox {
             return Ok(());
         }
         let held = self.held();
-        let wanted = need.saturating_add(READ_BYTES_MIN).min(2 * held).max(held + READ_BYTES_MIN);
+        let whole = need.saturating_add(READ_BYTES_MIN).max(held + READ_BYTES_MIN);
+        let is_last_copy = 2 * held > COPIED_BYTES_MAX;
+        let wanted = if is_last_copy { whole } else { whole.min(2 * held).max(held + READ_BYTES_MIN) };
         self.count(wanted, kept)?;
         let block = self.block.take().expect("not lent");
-        self.refill(&block, wanted, wanted.min(held + held / 2)..=2 * held);
+        let fits = if is_last_copy { wanted..=2 * wanted } else { wanted.min(held + held / 2)..=2 * held };
+        self.refill(&block, wanted, fits);
         Ok(())
     }
 
@@ -342,7 +349,8 @@ mod tests {
     #[test]
     fn without_budget_one_block_is_decoded_and_then_make_room_fails() {
         static NONE: Budget = Budget::new();
-        let _all = [(); 4].map(|()| {
+        // The fifth share takes the slot for one large frame.
+        let _all = [(); 5].map(|()| {
             let mut share = Share::of(&NONE);
             share.resize(64 << 20).expect("room");
             share

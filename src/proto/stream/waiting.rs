@@ -5,7 +5,8 @@
 //! | Raft, on the `msgapp` stream | the stream is not read, for [3 s](super::HOLD_MAX) at most | after 1 ms, then less often | drops the least important |
 //! | Raft, on the `message` stream; proposals | the stream is read, because it has the heartbeats | with each new message, and every 100 ms | drops the least important |
 //! | a group | the stream is read, so that no group delays another | after 1 ms, then less often | the same. A group gets half of the room that the other groups leave |
-//! | an engine | the stream is not read, for any time | after 1 ms, then less often | none: the list has only what one read has brought |
+//! | an engine, on the `msgapp` stream | the stream is not read, for any time | after 1 ms, then less often | none: the list has only what one read has brought |
+//! | an engine, on the `message` stream | the stream is read, and the sender gets no more [credit]. Without credits, as above | the same, and with each new message | none: the credit limits the list |
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -15,6 +16,7 @@ use bytes::Bytes;
 use super::arrivals::{Arrivals, Backlog, Waits};
 use super::backpressure::{Backpressure, Decision, Retry};
 use crate::id::{GroupId, MemberId};
+use crate::proto::link::credit;
 use crate::proto::stream_kind::StreamKind;
 use crate::raftpb::{ClassCounts, Message, Priority};
 use crate::rules::Rule;
@@ -96,6 +98,18 @@ impl WaitingLists {
     pub(crate) fn left_of(&self, kind: StreamKind) -> usize {
         let lists = Destination::of_stream(kind).iter().filter_map(|to| self.lists.get(to));
         lists.map(Arrivals::len).sum::<usize>() + self.bytes[kind as usize].len()
+    }
+
+    /// The [cost](credit) of the urgent messages that an engine has left.
+    pub(crate) const fn urgent_cost(&self) -> u64 {
+        let list = &self.bytes[StreamKind::Message as usize];
+        credit::cost(list.len(), list.size().bytes())
+    }
+
+    /// True if the last urgent message was sent without credit.
+    pub(crate) fn exceeds_credit(&self) -> bool {
+        let last = self.bytes[StreamKind::Message as usize].last();
+        last.is_some_and(|last| self.urgent_cost() - credit::cost(1, last.len()) >= credit::WINDOW)
     }
 
     /// Lets `take` take from the front of the waiting messages, which `batch` follows. The rest waits, and `batch` is left empty.

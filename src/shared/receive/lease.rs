@@ -16,12 +16,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use super::{Arrival, Receiver, Recipient};
+use super::{Arrival, Receiver, Recipient, Signals};
 use crate::id::MemberId;
 use crate::net::stream_socket::ReceiveNow;
 use crate::net::tls::Opener;
 use crate::proto::codec::Batch;
 use crate::proto::frame::{Frame, Rpc};
+use crate::proto::link::credit::GRANT_MIN;
 use crate::proto::stream::{ReadError, Step, StreamReader};
 use crate::requests::{LinkReader, ReadLink, TakesInput};
 use crate::rules::Rule;
@@ -74,8 +75,7 @@ pub(crate) struct Reading {
 
 #[derive(Default)]
 pub(crate) struct News {
-    pub(crate) heartbeats: u64,
-    pub(crate) echo: Option<u8>,
+    pub(crate) signals: Option<Signals>,
     /// The messages and frames that only the core delivers, with its queues and limits.
     pub(crate) for_core: Option<(Arrival, Batch)>,
     pub(crate) end: Option<End>,
@@ -104,11 +104,10 @@ impl Slot {
         socket: impl ReceiveNow + 'static,
         reading: Reading,
     ) -> Arc<Self> {
-        let heartbeats = reading.receiver.decoder.link_heartbeats();
         let slot = Arc::new(Self {
             transport: Arc::clone(transport),
             reading: Mutex::new(Some(Box::new(reading))),
-            news: Mutex::new(News { heartbeats, ..News::default() }),
+            news: Mutex::new(News::default()),
             signal: Signal::new(),
             received_at: AtomicU64::new(0),
             was_unread: AtomicBool::new(false),
@@ -117,7 +116,14 @@ impl Slot {
         slot.note_received(clock::now());
         let peer = Arc::clone(peer);
         let batch = Batch::default();
-        let lease = Lease { socket, slot: Arc::clone(&slot), peer, batch, heartbeats, has_begun: false };
+        let lease = Lease {
+            socket,
+            slot: Arc::clone(&slot),
+            peer,
+            batch,
+            told: Signals::default(),
+            has_begun: false,
+        };
         if let Some(runtime) = &transport.config.link_runtime {
             runtime.spawn(LinkReader::new(lease));
         }
@@ -125,9 +131,7 @@ impl Slot {
     }
 
     pub(crate) fn take_news(&self) -> News {
-        let mut news = self.news.lock();
-        let heartbeats = news.heartbeats;
-        mem::replace(&mut news, News { heartbeats, ..News::default() })
+        mem::take(&mut self.news.lock())
     }
 
     /// True if the lease has ended, and the core has not taken that news.
@@ -225,7 +229,8 @@ struct Lease<S> {
     slot: Arc<Slot>,
     peer: Arc<PeerShared>,
     batch: Batch,
-    heartbeats: u64,
+    /// The last signals of which the core was told.
+    told: Signals,
     /// The bytes that the core had already received were decoded.
     has_begun: bool,
 }
@@ -234,7 +239,7 @@ struct Lease<S> {
 struct Taker<'a> {
     slot: &'a Slot,
     peer: &'a Arc<PeerShared>,
-    heartbeats: &'a mut u64,
+    told: &'a mut Signals,
     application: &'a mut dyn TakesInput,
     must_return: bool,
 }
@@ -263,14 +268,18 @@ impl Taker<'_> {
 }
 
 impl Recipient for Taker<'_> {
-    fn exchange_echoes(&mut self, heartbeats: u64, echo: Option<u8>) {
-        if mem::replace(self.heartbeats, heartbeats) != heartbeats || echo.is_some() {
-            let mut news = self.slot.news.lock();
-            news.heartbeats = heartbeats;
-            news.echo = echo.or(news.echo);
-            drop(news);
-            self.slot.signal.raise();
+    /// Most reads wake no core, because a cost matters only when it allows a new grant.
+    fn take_signals(&mut self, signals: Signals) {
+        let is_same = Signals { cost: signals.cost, echo: None, ..*self.told } == signals;
+        if is_same && signals.cost < self.told.cost + GRANT_MIN {
+            return;
         }
+        *self.told = signals;
+        let mut news = self.slot.news.lock();
+        let echo = signals.echo.or_else(|| news.signals?.echo);
+        news.signals = Some(Signals { echo, ..signals });
+        drop(news);
+        self.slot.signal.raise();
     }
 
     fn deliver(&mut self, arrival: Arrival, batch: &mut Batch) -> bool {
@@ -293,8 +302,8 @@ impl<S: ReceiveNow> Lease<S> {
         Reading { receiver, opener }: &mut Reading,
         application: &mut dyn TakesInput,
     ) -> Result<bool, Option<ReadError>> {
-        let Self { socket, slot, peer, batch, heartbeats, has_begun } = self;
-        let mut taker = Taker { slot, peer, heartbeats, application, must_return: false };
+        let Self { socket, slot, peer, batch, told, has_begun } = self;
+        let mut taker = Taker { slot, peer, told, application, must_return: false };
         if !taker.may_read() {
             return Err(None);
         }
@@ -343,7 +352,8 @@ impl<S: ReceiveNow> ReadLink for Lease<S> {
                 *place = Some(reading);
                 Ok(has_more)
             }
-            Err(None) => {
+            // The core waits for the memory.
+            Err(None | Some(ReadError::NoRoom)) => {
                 slot.end(End::Returned(reading));
                 Err(io::Error::other("a core reads this link"))
             }

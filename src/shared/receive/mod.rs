@@ -21,17 +21,30 @@ use crate::metrics::Stage;
 use crate::proto::codec::{Batch, Implausible, StreamKind, message_size, screen};
 use crate::proto::frame::Frame;
 use crate::proto::http::body::BodyDecoder;
+use crate::proto::link::credit;
 use crate::proto::stream::{ReadError, Received, Step, StreamReader, StreamReaderConfig};
 use crate::raftpb::{ClassCounts, Message, MessageType};
 use crate::runtime::clock;
 
 /// Takes what a [`Receiver`] has decoded.
 pub(crate) trait Recipient {
-    /// So many heartbeats of the other end have arrived in all. `echo` is its latest answer to ours.
-    fn exchange_echoes(&mut self, heartbeats: u64, echo: Option<u8>);
+    fn take_signals(&mut self, signals: Signals);
 
     /// Takes the messages and the frames of one step. Returns false if no further step may follow now.
     fn deliver(&mut self, arrival: Arrival, batch: &mut Batch) -> bool;
+}
+
+/// What a connection has brought for the writer of the opposite direction.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub(crate) struct Signals {
+    /// So many heartbeats of the other end have arrived in all.
+    pub(crate) heartbeats: u64,
+    /// Its latest answer to ours, if that is new.
+    pub(crate) echo: Option<u8>,
+    /// The limit that it has granted last.
+    pub(crate) credit: u64,
+    /// The [cost](credit) of all of its urgent messages.
+    pub(crate) cost: u64,
 }
 
 /// How a batch has arrived.
@@ -53,6 +66,8 @@ pub(crate) struct Receiver {
     is_link: bool,
     pub(crate) decoder: StreamReader,
     counts: Counts,
+    /// See [`Signals::cost`].
+    cost: u64,
 }
 
 /// The counts that are not in the metrics yet, which all threads share.
@@ -90,7 +105,7 @@ impl Receiver {
             None => StreamReader::for_link(&settings, rest, pool, clock::now()),
         };
         let transport = Arc::clone(transport);
-        Self { transport, peer: Arc::clone(peer), kind, is_link, decoder, counts: Counts::default() }
+        Self { transport, peer: Arc::clone(peer), kind, is_link, decoder, counts: Counts::default(), cost: 0 }
     }
 
     /// Decodes what was read at `read_at`, and passes it on in steps that fit the processor's cache: etcd's `decodeLoop`. Returns
@@ -111,7 +126,7 @@ impl Receiver {
                 let message_bytes = batch.iter().map(|message| self.size(message)).chain(of_frames).sum();
                 received = Received { message_bytes, ..Received::default() };
             }
-            recipient.exchange_echoes(self.decoder.link_heartbeats(), self.decoder.take_echo());
+            recipient.take_signals(self.signals(batch));
             let arrival = self.screen(read_at, batch, received);
             let goes_on = recipient.deliver(arrival, batch) && step == Ok(Step::More);
             debug_assert!(batch.frames.is_empty(), "the recipient takes all frames");
@@ -121,6 +136,18 @@ impl Receiver {
             }
             batch.reuse();
         }
+    }
+
+    fn signals(&mut self, batch: &Batch) -> Signals {
+        if self.kind == StreamKind::Message {
+            for frame in &batch.frames {
+                if let Frame::Bytes(_, bytes) = frame {
+                    self.cost += credit::cost(1, bytes.len());
+                }
+            }
+        }
+        let heartbeats = self.decoder.link_heartbeats();
+        Signals { heartbeats, echo: self.decoder.take_echo(), credit: self.decoder.credit(), cost: self.cost }
     }
 
     /// Counts the batch, and rejects what the application must not get. An engine takes only bytes, and Raft none.

@@ -67,7 +67,7 @@ fn a_stalled_write_and_a_silent_stream_close_after_five_seconds() {
 fn a_stop_writes_what_is_encoded_and_ends_each_stream_in_order() {
     let world = start();
     world.send(0, &[1, 2], APPEND, 3, 100_000);
-    world.on_core(0, || world.nodes[0].stop());
+    world.on_core(0, || drop(world.nodes[0].stop()));
     world.run_for(ms(50));
     assert_eq!([delivered(APPEND), tally()["orderly ends"]], [6, 4]);
 }

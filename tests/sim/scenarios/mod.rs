@@ -2,6 +2,7 @@
 
 mod admission;
 mod connections;
+mod contract;
 mod delivery;
 mod engines;
 mod writing;
@@ -58,6 +59,15 @@ noticed_by! {
     UnreadLeaseIsRecalled => engines::an_engine_that_blocks_for_a_minute_delays_only_its_own_input,
     LeaseFollowsWaiting => engines::a_lease_follows_the_messages_that_wait_at_the_core,
     ClosedLeaseIsNotRead => engines::the_rest_of_a_closed_link_does_not_follow_the_next_one,
+    LinkClosesInOrder => contract::a_stop_delivers_the_whole_queue,
+    UrgentLinkHasCredits => contract::a_dead_peer_is_noticed_while_its_messages_wait,
+    HeldLinkFollowsSilence => contract::a_dead_peer_is_noticed_while_its_messages_wait,
+    HeldLinkEndsWithWriter => contract::a_broken_link_is_replaced_while_its_messages_wait,
+    FrameWaitsForRoom => contract::two_huge_messages_arrive_one_after_the_other,
+    QueueTakesHalfOfBudget => contract::a_peer_that_does_not_read_leaves_room_for_another,
+    MessagesWaitForFirstLink => contract::the_first_messages_wait_for_the_first_link,
+    StalledLinkHasTrial => contract::links_that_die_in_silence_are_replaced_within_a_second,
+    LinkOutlastsFailedTrial => contract::a_link_survives_an_outage,
 }
 
 #[test]

@@ -11,19 +11,19 @@ use raftring_testkit::{PATIENCE, wait_until};
 
 use super::{config, connect, number_of, numbered};
 
-struct Node {
-    peers: Peers,
+pub(super) struct Node {
+    pub(super) peers: Peers,
     inputs: Inputs<u64>,
 }
 
 impl Node {
-    fn start(config: Config) -> Self {
+    pub(super) fn start(config: Config) -> Self {
         let (peers, inputs) = Inputs::start(config).expect("it starts");
         Self { peers, inputs }
     }
 
     /// Skips the inputs for which `pick` returns `None`.
-    fn until<T>(&mut self, mut pick: impl FnMut(Input<u64>) -> Option<T>) -> T {
+    pub(super) fn until<T>(&mut self, mut pick: impl FnMut(Input<u64>) -> Option<T>) -> T {
         let deadline = Instant::now() + PATIENCE;
         loop {
             if let Some(picked) = pick(self.inputs.receive(deadline).expect("an input")) {
@@ -32,7 +32,7 @@ impl Node {
         }
     }
 
-    fn message(&mut self) -> Bytes {
+    pub(super) fn message(&mut self) -> Bytes {
         self.until(|input| match input {
             Input::Message { bytes, .. } => Some(bytes),
             Input::Loss { .. } => panic!("a link has closed"),
@@ -54,7 +54,7 @@ impl Node {
     }
 }
 
-fn pair_with(scheme: &str, adjust: impl Fn(&mut Config)) -> [Node; 2] {
+pub(super) fn pair_with(scheme: &str, adjust: impl Fn(&mut Config)) -> [Node; 2] {
     let mut nodes = [1, 2].map(|id| {
         let mut config = config(id);
         adjust(&mut config);
@@ -67,7 +67,7 @@ fn pair_with(scheme: &str, adjust: impl Fn(&mut Config)) -> [Node; 2] {
     nodes
 }
 
-fn pair() -> [Node; 2] {
+pub(super) fn pair() -> [Node; 2] {
     pair_with("http", |_| ())
 }
 

@@ -3,8 +3,9 @@
 use bytes::Bytes;
 
 use super::{
-    APPEND, APPEND_BYTES, ECHO, END, ENTRY_BYTES, GREETING_BYTES_MAX, GROUP_BYTES, HAS_DATA, HEAD_BYTES,
-    HEARTBEAT, IS_BULK, MESSAGE, OPAQUE, RUN, RUN_BYTES, RUN_MESSAGE_BYTES, SKIPPED, integers, size_at,
+    APPEND, APPEND_BYTES, CREDIT, CREDIT_BYTES, ECHO, END, ENTRY_BYTES, GREETING_BYTES_MAX, GROUP_BYTES,
+    HAS_DATA, HEAD_BYTES, HEARTBEAT, IS_BULK, MESSAGE, OPAQUE, RUN, RUN_BYTES, RUN_MESSAGE_BYTES, SKIPPED,
+    integers, size_at,
 };
 use crate::id::{GroupId, MemberId};
 use crate::proto::codec::append::AppendHead;
@@ -26,6 +27,8 @@ pub struct LinkDecoder {
     remote: MemberId,
     limits: FrameLimits,
     pub(super) inside: Inside,
+    /// The limit in the last credit frame.
+    pub(crate) credit: u64,
 }
 
 /// The partly decoded frame, with its remaining bytes.
@@ -62,7 +65,7 @@ pub struct LinkDecoded {
 impl LinkDecoder {
     /// For a link on which `remote` sends to `local`.
     pub const fn new(local: MemberId, remote: MemberId, limits: FrameLimits) -> Self {
-        Self { local, remote, limits, inside: Inside::None }
+        Self { local, remote, limits, inside: Inside::None, credit: 0 }
     }
 
     /// As [`Decoder::decode_to`](crate::proto::codec::Decoder::decode_to).
@@ -129,6 +132,7 @@ impl LinkDecoder {
             RUN => RUN_BYTES,
             MESSAGE => size.max(GROUP_BYTES),
             OPAQUE | HEARTBEAT | ECHO => size,
+            CREDIT if size == CREDIT_BYTES => size,
             END if size <= GREETING_BYTES_MAX => size,
             SKIPPED.. => 0,
             _ => usize::MAX,
@@ -183,6 +187,7 @@ impl LinkDecoder {
                 step.done.message_bytes += unit;
             }
             HEARTBEAT => step.count_link_heartbeat(unit),
+            CREDIT => [self.credit] = integers(body),
             ECHO => result.echo = Some(flags),
             END => result.end = Some(String::from_utf8_lossy(body).into_owned()),
             _ => self.skip(left),

@@ -38,6 +38,10 @@ const HEARTBEAT: u8 = 4;
 const ECHO: u8 = 5;
 const END: u8 = 6;
 const OPAQUE: u8 = 7;
+const CREDIT: u8 = 8;
+
+/// The body of a credit frame.
+const CREDIT_BYTES: usize = 8;
 
 /// Frames of this and later types are skipped.
 const SKIPPED: u8 = 128;
@@ -47,6 +51,9 @@ pub const GROUPS: u64 = 1;
 
 /// A feature bit of a hello: the sender accepts the bytes of an engine, and no messages of group 0.
 pub const ENGINE: u64 = 2;
+
+/// A feature bit of a hello: the sender is an engine that grants and obeys credits on the `message` link.
+pub const CREDITS: u64 = 4;
 
 /// A flag of an opaque frame: the message has the priority of bulk data.
 const IS_BULK: u8 = 1;

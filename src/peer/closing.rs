@@ -1,0 +1,66 @@
+//! Closes a link in order, when its peer is stopped, removed or moved.
+//!
+//! ```text
+//!   no new messages --> the queue is encoded --> a last heartbeat --> its echo --> `end`, and the close
+//! ```
+//!
+//! The echo shows that the peer has read all earlier messages. Without it the close could reset the connection, and the kernel would
+//! discard what it has not sent. The link is read until then, and what arrives is rejected.
+
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::context::PeerContext;
+use super::writer::Writer;
+use crate::rules::Rule;
+use crate::runtime::clock;
+use crate::runtime::stop::StopGuard;
+
+/// How long a member that does not read may delay a stop, unless `write_timeout` is shorter.
+const STOP_MAX: Duration = Duration::from_secs(5);
+
+/// Raft repeats what is lost, so a peer that is paused or cut off delays a stop only this long. An engine's peer gets all the time.
+const RAFT_WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// Closes the writer's connection, and calls `stop_reading` when nothing more must be read.
+pub(super) fn close(peer: &Rc<PeerContext>, writer: &Rc<Writer>, stop_reading: impl FnOnce() + 'static) {
+    let timeout = peer.transport.shared.config.write_timeout.min(STOP_MAX);
+    // A fifth of the time is left for the `end` frame, and for what precedes it.
+    let most = timeout * 4 / 5;
+    let wait = if peer.shared.is_engine() { most } else { most.min(RAFT_WAIT_MAX) };
+    let has_sent = writer.has_sent();
+    if !has_sent || !writer.is_link() || !Rule::LinkClosesInOrder.holds() {
+        if has_sent {
+            peer.has_unconfirmed.set(true);
+        }
+        writer.end(timeout);
+        return stop_reading();
+    }
+
+    writer.begin_close();
+    let peer = Rc::clone(peer);
+    let writer = Rc::clone(writer);
+    Rc::clone(&peer).spawn("close", async move {
+        let deadline = clock::now() + wait;
+        let is_over = || !writer.is_closing() || writer.is_confirmed();
+        peer.waits.unless(is_over, peer.transport.core.sleep_until(deadline)).await;
+        if !writer.is_confirmed() {
+            peer.has_unconfirmed.set(true);
+        }
+        writer.end(timeout - wait);
+        stop_reading();
+    });
+}
+
+/// Completes `guard` after the peer's last task, with the result of its closes.
+pub(super) fn report(peer: &Rc<PeerContext>, guard: StopGuard) {
+    let closed = Rc::clone(peer);
+    let result = Arc::clone(&guard);
+    peer.tasks.at_last(move || {
+        if closed.has_unconfirmed.get() {
+            result.note_unconfirmed();
+        }
+    });
+    peer.tasks.close(guard);
+}

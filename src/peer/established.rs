@@ -1,0 +1,93 @@
+//! A connection whose handshake is complete, as its reader sees it.
+
+use std::io;
+use std::ops::Range;
+use std::rc::Rc;
+
+use super::writer::Writing;
+use crate::buf::Block;
+use crate::net::conn::{Conn, SocketHandle};
+use crate::net::stream_socket::ReceiveNow;
+use crate::proto::codec::StreamKind;
+use crate::proto::http::body::BodyDecoder;
+use crate::proto::stream::Echo;
+use crate::shared::receive::Signals;
+
+/// A connection to be read.
+pub(super) struct Established<W = Conn> {
+    pub(super) conn: W,
+    /// Bytes received after the handshake.
+    pub(super) rest: Vec<u8>,
+    /// Counts the echoed heartbeats, if the other end wants echoes.
+    pub(super) echo: Option<Echo>,
+    pub(super) incoming: Incoming,
+}
+
+pub(super) enum Incoming {
+    /// One of etcd's streams.
+    Stream(BodyDecoder),
+    /// A link, with its number in the negotiation.
+    Link(u64, Writing),
+}
+
+impl<W: Wire> Established<W> {
+    /// Echoes the other end's heartbeats, and passes the other signals to the writer.
+    pub(super) fn take_signals(&mut self, signals: Signals) {
+        let owed = self.echo.as_mut().and_then(|answered| answered.poll(signals.heartbeats));
+        match (&self.incoming, owed) {
+            (Incoming::Link(_, writing), _) => writing.take_signals(owed, signals),
+            // If the socket is full the echo is lost, and the next one covers its heartbeats.
+            (Incoming::Stream(_), Some(owed)) => self.conn.send_byte(owed),
+            (Incoming::Stream(_), None) => {}
+        }
+    }
+}
+
+/// A socket, or the simulator's stand-in for one.
+pub(super) trait Wire {
+    type Duplicate: ReceiveNow + 'static;
+
+    fn socket(&self) -> Rc<SocketHandle>;
+
+    fn duplicate(&self) -> io::Result<Self::Duplicate>;
+
+    fn send_byte(&mut self, byte: u8);
+
+    async fn read(
+        &mut self,
+        kind: StreamKind,
+        block: Block,
+        range: Range<usize>,
+    ) -> (io::Result<usize>, Block);
+}
+
+impl Wire for Conn {
+    type Duplicate = std::net::TcpStream;
+
+    fn socket(&self) -> Rc<SocketHandle> {
+        Self::socket(self)
+    }
+
+    fn duplicate(&self) -> io::Result<Self::Duplicate> {
+        Self::duplicate(self)
+    }
+
+    fn send_byte(&mut self, byte: u8) {
+        Self::send_byte(self, byte);
+    }
+
+    async fn read(
+        &mut self,
+        kind: StreamKind,
+        mut block: Block,
+        range: Range<usize>,
+    ) -> (io::Result<usize>, Block) {
+        // A drain may wait for those of other sockets, which the stream of heartbeats must not.
+        if kind == StreamKind::Msgapp
+            && let Some(read) = self.drain(&mut block[range.clone()]).await
+        {
+            return (read, block);
+        }
+        self.read_spinning(block, range).await
+    }
+}

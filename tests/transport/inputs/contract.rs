@@ -1,0 +1,92 @@
+//! Stops, joins and huge messages. The simulator has the rules that need no kernel.
+
+use std::net::TcpListener;
+use std::thread;
+
+use raftring::{Input, Listen, Priority};
+use raftring_testkit::PATIENCE;
+
+use super::thread::{Node, pair};
+use super::{config, number_of, numbered};
+
+#[test]
+fn a_stop_delivers_the_queue_to_a_peer_that_answers_each_message() {
+    const MESSAGES: u64 = 200;
+    for priority in [Priority::Urgent, Priority::Bulk] {
+        let [one, mut two] = pair();
+        for number in 0..MESSAGES {
+            one.peers.try_send(2, priority, numbered(number, 64 << 10)).expect("there is room");
+        }
+        let stop = one.peers.transport().stop();
+        for number in 0..MESSAGES {
+            let message = two.until(|input| match input {
+                Input::Message { bytes, .. } => Some(bytes),
+                _ => None,
+            });
+            assert_eq!(number_of(&message), number);
+            let _ = two.peers.try_send(1, priority, "ack");
+            two.peers.flush();
+        }
+        assert!(stop.wait(PATIENCE) && stop.is_delivered());
+    }
+}
+
+#[test]
+fn a_removal_says_that_a_peer_which_takes_nothing_has_not_got_everything() {
+    let [one, _two] = pair();
+    while one.peers.try_send(2, Priority::Bulk, numbered(0, 1 << 20)).is_ok() {}
+    let removal = one.peers.transport().remove_peer(2);
+    assert!(removal.wait(PATIENCE) && !removal.is_delivered());
+}
+
+#[test]
+fn a_new_member_admits_a_leader_that_it_does_not_know() {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let url = format!("http://{}", listener.local_addr().expect("it is bound"));
+    let mut of_leader = config(1);
+    of_leader.listen = Listen::Listener(listener.into());
+    of_leader.peer_urls = vec![url.clone()];
+    let mut leader = Node::start(of_leader);
+    let mut new = Node::start(config(2));
+    let url_of_new = format!("http://{}", new.peers.transport().local_addrs()[0]);
+    leader.peers.transport().add_peer(2, [url_of_new]).expect("a valid peer");
+
+    let (member, urls) = new.until(|input| match input {
+        Input::Unknown { member, urls } => Some((member, urls)),
+        _ => None,
+    });
+    assert_eq!((member.0, &urls[..]), (1, &[url][..]));
+    new.peers.transport().add_peer(member, urls).expect("a valid peer");
+    new.until(|input| matches!(input, Input::Connected { priority: Priority::Urgent, .. }).then_some(()));
+    new.peers.try_send(1, Priority::Urgent, "hello").expect("it is connected");
+    new.peers.flush();
+    assert_eq!(leader.message(), "hello");
+}
+
+/// The receiver's core grants credit for what the engine's own thread has read.
+#[test]
+fn urgent_messages_flow_through_many_windows_of_credit() {
+    const MESSAGES: u64 = 400;
+    let [one, mut two] = pair();
+    let receiver = thread::spawn(move || (0..MESSAGES).all(|number| number_of(&two.message()) == number));
+    for number in 0..MESSAGES {
+        one.peers.try_send(2, Priority::Urgent, numbered(number, 100_000)).expect("there is room");
+    }
+    one.peers.flush();
+    assert!(receiver.join().expect("no panic"));
+}
+
+#[cfg(feature = "rustls")]
+#[test]
+fn a_message_that_is_encrypted_in_pieces_arrives_whole_between_its_neighbours() {
+    let [one, mut two] = super::thread::pair_with("https", crate::common::tls::secure);
+    let huge = Vec::from_iter((0..3_000_001_u32).flat_map(u32::to_le_bytes));
+    let messages = [numbered(0, 100), huge, numbered(2, 100)];
+    for message in &messages {
+        one.peers.try_send(2, Priority::Bulk, message.clone()).expect("there is room");
+        one.peers.flush();
+    }
+    for message in messages {
+        assert!(two.message() == message);
+    }
+}
