@@ -71,8 +71,8 @@ pub enum Rule {
     HeldLinkEndsWithWriter,
     /// A frame for which the process has no memory yet waits for it.
     FrameWaitsForRoom,
-    /// A queue takes at most half of the budget that the other queues leave.
-    QueueTakesHalfOfBudget,
+    /// Each peer keeps a part of the budget of all queues.
+    PeersKeepPartOfBudget,
     /// An engine's messages wait for the first link to a new peer.
     MessagesWaitForFirstLink,
     /// A second connection is dialled beside a link whose data stay unacknowledged.

@@ -24,7 +24,7 @@ use crate::transport::{Transport, UntilUp, send_result};
 ///
 /// Messages are encoded at once, and **written when the engine has no more input**, so that all answers to a burst share one write.
 /// They leave earlier if 56 KiB wait for one peer, or if the engine has had input for 500 µs. If the engine blocks and has not called
-/// [`Peers::flush`], they leave within 100 ms.
+/// [`Peers::flush`], they leave within 100 ms. While it sleeps in `Inputs::receive`, the message of another thread is written at once.
 #[derive(Clone)]
 pub struct Peers {
     transport: Transport,

@@ -14,8 +14,8 @@ use crate::buf::Chain;
 /// Maximum number of slices in one direct send; longer chains go through the ring.
 const SLICES_MAX: usize = 64;
 
-/// The most that one call or one turn encrypts. That takes a few milliseconds, and is more than a chain of small messages has.
-const SEALED_BYTES_MAX: usize = 5 << 20;
+/// The most that one call encrypts or sends. That takes a few milliseconds, and is more than a chain of small messages has.
+pub(crate) const CALL_BYTES_MAX: usize = 5 << 20;
 
 /// The core encrypts a longer chain in pieces of this size.
 const PIECE_BYTES: usize = 512 << 10;
@@ -58,9 +58,8 @@ impl StreamSocket {
         Self { socket: Box::new(socket), sealer }
     }
 
-    /// True if the chain must be encrypted in several pieces.
-    pub(crate) const fn needs_pieces(&self, chain: &Chain) -> bool {
-        self.sealer.is_some() && chain.len() > SEALED_BYTES_MAX
+    pub(crate) const fn is_sealed(&self) -> bool {
+        self.sealer.is_some()
     }
 
     /// Returns the encrypted form of a chain, which must then be sent; `None` without TLS.
@@ -71,7 +70,7 @@ impl StreamSocket {
         Ok(Some(sealed))
     }
 
-    /// Takes a piece from the front of a chain that [needs pieces](StreamSocket::needs_pieces), and returns its encrypted form.
+    /// Takes a piece from the front of a long chain, and returns its encrypted form.
     pub(crate) fn seal_piece(&mut self, chain: &mut Chain) -> io::Result<Box<Chain>> {
         let bytes = chain.len().min(PIECE_BYTES);
         let mut sealed = Box::default();

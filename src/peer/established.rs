@@ -11,6 +11,7 @@ use crate::net::stream_socket::ReceiveNow;
 use crate::proto::codec::StreamKind;
 use crate::proto::http::body::BodyDecoder;
 use crate::proto::stream::Echo;
+use crate::rules::Rule;
 use crate::shared::receive::Signals;
 
 /// A connection to be read.
@@ -31,6 +32,12 @@ pub(super) enum Incoming {
 }
 
 impl<W: Wire> Established<W> {
+    /// True if this member has closed the connection. A link's writer has its own descriptor.
+    pub(super) fn is_closed(&self) -> bool {
+        let has_lost_writer = matches!(&self.incoming, Incoming::Link(_, writing) if !writing.is_current());
+        self.conn.socket().is_shut_down() || has_lost_writer && Rule::HeldLinkEndsWithWriter.holds()
+    }
+
     /// Echoes the other end's heartbeats, and passes the other signals to the writer.
     pub(super) fn take_signals(&mut self, signals: Signals) {
         let owed = self.echo.as_mut().and_then(|answered| answered.poll(signals.heartbeats));

@@ -8,7 +8,6 @@ use std::time::Instant;
 use super::context::PeerContext;
 use super::writer::Writer;
 use crate::proto::codec::StreamKind;
-use crate::rules::Rule;
 use crate::runtime::clock;
 use crate::shared::receive::Delivery;
 
@@ -107,13 +106,7 @@ impl Offers {
         if !self.is_running.replace(true) {
             self.peer.spawn("offers", Rc::clone(self).run());
         }
-        self.peer
-            .waits
-            .unless(
-                || !self.holds(kind) || is_closed() && Rule::HeldLinkEndsWithWriter.holds(),
-                pending::<()>(),
-            )
-            .await;
+        self.peer.waits.unless(|| !self.holds(kind) || is_closed(), pending::<()>()).await;
         !self.has_panicked[kind as usize].take()
     }
 

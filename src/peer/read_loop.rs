@@ -211,8 +211,7 @@ impl ReadLoop {
         let core = &self.peer.transport.core;
         core.count(|stats| stats.host_full_waits += 1);
         self.with_decoder(|decoder| decoder.hold(core.now()));
-        let socket = from.conn.socket();
-        let has_returned = self.offers.wait_for_application(self.kind, || socket.is_shut_down()).await;
+        let has_returned = self.offers.wait_for_application(self.kind, || from.is_closed()).await;
         self.with_decoder(|decoder| decoder.resume(core.now()));
         if !has_returned {
             return Err(None);
@@ -224,11 +223,10 @@ impl ReadLoop {
     async fn wait_for_room(&self, from: &mut Established<impl Wire>) -> Result<Step, ReadError> {
         let peer = &self.peer;
         let core = &peer.transport.core;
-        let socket = from.conn.socket();
         self.with_decoder(|decoder| decoder.hold(core.now()));
         let mut step = Err(ReadError::NoRoom);
         while step == Err(ReadError::NoRoom) {
-            let is_over = || peer.is_stopping() || socket.is_shut_down();
+            let is_over = || peer.is_stopping() || from.is_closed();
             peer.waits.unless(is_over, core.sleep(ROOM_INTERVAL)).await.ok_or(CLOSED_UNREAD)?;
             step = self.decode(from);
         }

@@ -64,6 +64,7 @@ type Table = FxHashMap<PayloadKey, usize>;
 pub struct QueueBudget {
     bytes_max: usize,
     bytes: AtomicUsize,
+    peers: AtomicUsize,
     tables: [Mutex<Table>; TABLES],
 }
 
@@ -72,7 +73,24 @@ impl QueueBudget {
     /// size.
     pub fn new(bytes_max: usize) -> Self {
         let tables = std::array::from_fn(|_| Mutex::new(Table::default()));
-        Self { bytes_max, bytes: AtomicUsize::new(0), tables }
+        Self { bytes_max, bytes: AtomicUsize::new(0), peers: AtomicUsize::new(0), tables }
+    }
+
+    pub(crate) fn add_peer(&self) {
+        self.peers.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(crate) fn remove_peer(&self) {
+        self.peers.fetch_sub(1, Ordering::Relaxed);
+    }
+
+    /// Returns the limit on all bytes for a queue that has `queued` bytes. Half of the budget is divided among the peers, and a queue
+    /// that has more than one part leaves the parts of the others free. So peers that do not read cannot starve one that does.
+    fn limit(&self, rank: Rank, queued: usize) -> usize {
+        let share = rank.share(self.bytes_max);
+        let peers = self.peers.load(Ordering::Relaxed).max(1);
+        let part = share / 2 / peers;
+        if queued < part || !Rule::PeersKeepPartOfBudget.holds() { share } else { share - part * (peers - 1) }
     }
 
     /// Payload bytes in all queues now, each shared payload counted once.
@@ -82,12 +100,8 @@ impl QueueBudget {
 
     /// Counts an item that is being queued; false if that would exceed the limit. `queued` are the bytes in the
     /// item's queue, or `None` if that is empty, which disables the limit.
-    ///
-    /// A queue leaves as much free as it has. So however many peers do not read, a further one finds room.
     pub(crate) fn enter(&self, item: &impl Weighed, queued: Option<usize>) -> bool {
-        let left_free = |queued| if Rule::QueueTakesHalfOfBudget.holds() { queued } else { 0 };
-        let share = item.rank().share(self.bytes_max);
-        let bytes_max = queued.map_or(usize::MAX, |queued| share.saturating_sub(left_free(queued)));
+        let bytes_max = queued.map_or(usize::MAX, |queued| self.limit(item.rank(), queued));
         let mut entered = 0;
         let mut enter = |payload| {
             let fits = self.enter_shared(payload, bytes_max);

@@ -19,6 +19,8 @@ pub(crate) struct Plan {
     pub(crate) lacks_links: [bool; 3],
     /// For each member, true if it does not retry a link while it has a stream, like earlier releases.
     pub(crate) keeps_streams: [bool; 3],
+    /// The dials of this member's peers fail, as behind a NAT.
+    pub(crate) undialled: Option<usize>,
     pub(crate) post_fallback: bool,
     pub(crate) dialect: Dialect,
     pub(crate) queue_messages_max: Option<usize>,
@@ -71,6 +73,7 @@ impl Plan {
                 .map(|()| one_of(&[None, Some(Face::Thread), Some(Face::Task)]).filter(|_| has_engines)),
             lacks_links,
             keeps_streams: one_of(&[[false; 3], [false; 3], [true, false, false], [false, true, false]]),
+            undialled: one_of(&[None, None, Some(0), Some(1)]).filter(|_| has_engines),
             post_fallback: chance(0.5),
             dialect: one_of(&Dialect::ALL),
             queue_messages_max: one_of(&[None, Some(16)]),

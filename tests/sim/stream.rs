@@ -171,7 +171,8 @@ impl Stream {
     /// Dials once. Returns `None` if that has failed, or if another connection is used.
     async fn dial(&self, offers_link: bool) -> Option<Established> {
         let url = self.picker.borrow().pick().clone();
-        if url.port() == Some(DEAD_PORT) || self.host.plan.strikes(self.host.plan.refuse) {
+        let is_dead = url.port() == Some(DEAD_PORT) || self.host.plan.undialled == Some(self.to);
+        if is_dead || self.host.plan.strikes(self.host.plan.refuse) {
             note("refused connects", (self.host.index, self.to));
             self.redial.borrow_mut().handle_unreachable(now());
             self.picker.borrow_mut().unreachable(&url);
@@ -327,6 +328,7 @@ impl Stream {
         for end in inbound.handle_link(link).iter().chain(inbound.retry_socket()) {
             end.hang_up();
         }
+        self.peer.close_reader(self.kind);
         self.host.wake(now());
     }
 }

@@ -20,7 +20,7 @@ use crate::stream::Stream;
 use crate::wire::{End, network};
 
 /// An encoded message waits at most this long for its write, unless the socket is full.
-pub(crate) const HELD_MAX: Duration = ms(2);
+pub(crate) const GATHER_WAIT_MAX: Duration = ms(2);
 
 /// The documented limit on a stop, and two ticks.
 const STOP_BOUND: Duration = ms(5_200);
@@ -211,7 +211,10 @@ impl World {
             let is_free = stream.written().is_some_and(|end| !end.with_pipe(|pipe| pipe.is_blocked));
             let queued = if stream.peer.awaits_credit(kind) { 0 } else { stats.queued_messages };
             if is_free && stats.unflushed_bytes + queued > 0 {
-                assert!(node.host.member.wakes_at() <= now() + HELD_MAX, "no write is due for {stats:?}");
+                assert!(
+                    node.host.member.wakes_at() <= now() + GATHER_WAIT_MAX,
+                    "no write is due for {stats:?}"
+                );
             }
         }
     }

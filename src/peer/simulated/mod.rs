@@ -107,7 +107,7 @@ impl Peer {
     /// Writes on a link, and returns it to be read.
     pub fn serve_link(&self, kind: StreamKind, socket: Arc<dyn Socket>, theirs: &Hello) -> Connection {
         let wire = self.wire(socket);
-        let writing = self.writers[kind as usize].begin_link(Rc::clone(&wire.handle), theirs);
+        let writing = self.writers[kind as usize].begin_link(Rc::default(), theirs);
         self.write(&writing, &wire.socket, carries(theirs), StreamFormat::Link);
         Connection { wire, incoming: Incoming::Link(theirs.links, writing) }
     }
@@ -125,6 +125,11 @@ impl Peer {
         writing.attach(carries, format, StreamSocket::new(Arc::clone(socket), None), true);
         let core = Rc::clone(&self.context.transport.core);
         self.context.spawn("writer", write_chains(core, writing.clone(), Arc::clone(socket)));
+    }
+
+    /// Shuts down the connection that is read, because a link replaces it.
+    pub fn close_reader(&self, kind: StreamKind) {
+        self.readers[kind as usize].stop();
     }
 
     /// Reads a connection until it closes. `rest` has followed the handshake.

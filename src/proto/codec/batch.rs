@@ -42,7 +42,7 @@ impl Batch {
         self.keeps_frames_apart = true;
     }
 
-    /// The number of messages and frames.
+    /// The number of messages of all kinds.
     pub(crate) const fn count(&self) -> usize {
         self.len + self.frames.len()
     }

@@ -1,4 +1,4 @@
-//! Decides who writes the encoded messages of a stream, and when. No other code decides that.
+//! Decides who writes the encoded messages of a stream, and when. For rule 3, `inputs/` says when an engine's input has drained.
 //!
 //! A system call takes longer than encoding dozens of small messages, especially if it wakes a receiver. So a sender that has much
 //! to send, or many peers, would fall behind if it wrote each batch by itself.
@@ -15,7 +15,7 @@
 //! | 4 | the peer's core | this is the first batch of its turn | here | 22 % in `rtt` |
 //! | 5 | the peer's core | any other batch | by the core | 2.7 times in `push` |
 //! | 6 | a thread | it encodes appends without a pause | later, or here at [`GATHERED_BYTES`] | 1.8 times in `push --host thread` |
-//! | | | rule 6 rests after the thread has stopped with appends held | | 2.2 times in `push --host thread --window 256` |
+//! | | | if the thread has paused while appends waited, rule 6 is off for its next 16 to 8,192 batches | | 2.2 times in `push --host thread --window 256` |
 //! | 7 | a thread | its writes would take more than half of its time | by the core | a p50 of 0.75 in `load --host thread --followers 15 --rate 10k` |
 //! | 8 | a thread | it competes for its CPU, and its single messages [share writes](super::sharing) | by the core | 1.6 times in `engine --clients 64` |
 //! | 9 | a thread | any other batch | here | |
@@ -62,7 +62,7 @@ const WRITE_MAX: Duration = Duration::from_micros(100);
 const FORGOTTEN: u32 = 64;
 
 /// Encoded messages wait at most this long for more from a thread that has stopped sending.
-pub(crate) const HELD_MAX: Duration = Duration::from_millis(2);
+pub(crate) const GATHER_WAIT_MAX: Duration = Duration::from_millis(2);
 
 /// If no batch came for this long while others were held, the thread has probably stopped sending.
 const STOPPED: Duration = Duration::from_micros(500);
@@ -100,7 +100,7 @@ pub(crate) enum Write {
     Here,
     /// The core, after its tasks have run.
     ByCore,
-    /// The sender of a later batch, or else the core within [`HELD_MAX`].
+    /// The sender of a later batch, or else the core within [`GATHER_WAIT_MAX`].
     Later,
     /// The engine, when its input has drained. If it blocks before, the core writes at its next tick, which needs no wake-up.
     WhenDrained,
@@ -116,9 +116,9 @@ pub(crate) enum Way {
 }
 
 impl Way {
-    /// `is_response` is true for a batch that the core's own task has sent to a single peer.
-    pub(crate) const fn of(bytes: usize, is_response: bool) -> Self {
-        if is_response || bytes > FLUSH_BYTES { Self::ByRing } else { Self::InRound }
+    /// `is_to_one_peer` is true for a batch that the core's own task has sent to a single peer.
+    pub(crate) const fn of(bytes: usize, is_to_one_peer: bool) -> Self {
+        if is_to_one_peer || bytes > FLUSH_BYTES { Self::ByRing } else { Self::InRound }
     }
 }
 
@@ -200,7 +200,7 @@ pub(crate) struct WritePolicy {
 }
 
 impl WritePolicy {
-    /// Messages on the `message` stream never wait because heartbeats are among them.
+    /// Rule 6 applies only to the `msgapp` stream, because the other has the heartbeats.
     pub(crate) const fn new(kind: StreamKind) -> Self {
         Self {
             gathers: matches!(kind, StreamKind::Msgapp),

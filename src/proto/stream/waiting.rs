@@ -4,9 +4,12 @@
 //! |---|---|---|---|
 //! | Raft, on the `msgapp` stream | the stream is not read, for [3 s](super::HOLD_MAX) at most | after 1 ms, then less often | drops the least important |
 //! | Raft, on the `message` stream; proposals | the stream is read, because it has the heartbeats | with each new message, and every 100 ms | drops the least important |
-//! | a group | the stream is read, so that no group delays another | after 1 ms, then less often | the same. A group gets half of the room that the other groups leave |
-//! | an engine, on the `msgapp` stream | the stream is not read, for any time | after 1 ms, then less often | none: the list has only what one read has brought |
-//! | an engine, on the `message` stream | the stream is read, and the sender gets no more [credit]. Without credits, as above | the same, and with each new message | none: the credit limits the list |
+//! | a group | the stream is read, so that no group delays another | after 1 ms, then less often | drops the least important. A group gets half of the room that the other groups leave |
+//! | an engine's bulk messages, on `msgapp` | the stream is not read, for any time | after 1 ms, then less often | none: the list has only what one read has brought |
+//! | an engine's urgent messages, on `message` | the stream is read, and the sender gets no more [credit]. Without credits, as above | after 1 ms, then less often, and with each new message | none: the credit limits the list |
+//!
+//! The limit is 4,096 messages or 64 MiB (`arrivals.rs`). `peer/offers.rs` makes the offers, at least every 50 ms. With `Inputs` the
+//! destination is the engine's input queue (`inputs/mail.rs`), which takes messages until it is full.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -21,8 +24,7 @@ use crate::proto::stream_kind::StreamKind;
 use crate::raftpb::{ClassCounts, Message, Priority};
 use crate::rules::Rule;
 
-/// Who takes a Raft message. Appends belong to the `msgapp` stream, and all others to the `message` stream, whichever link has
-/// carried them.
+/// Who takes a Raft message. An append belongs to the stream that has carried it, and all other messages to the `message` stream.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub(crate) enum Destination {
     /// The transport's own Raft.

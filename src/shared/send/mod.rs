@@ -20,7 +20,7 @@ use crate::event::{DropReason, Event};
 use crate::id::MemberId;
 use crate::proto::codec::StreamKind;
 use crate::proto::frame::{Frame, FrameRef};
-use crate::proto::stream::policy::{HELD_MAX, Sender, Way};
+use crate::proto::stream::policy::{GATHER_WAIT_MAX, Sender, Way};
 use crate::raftpb::{ClassCounts, Message, MessageClass, MessageType};
 use crate::runtime::clock::{self, Moment};
 use crate::runtime::core::Core;
@@ -203,7 +203,7 @@ impl<'a> SendCall<'a> {
             let takes_appends = || peer.sender(StreamKind::Msgapp).is_up() && !peer.is_engine();
             let begins_appends = || (*next).borrow().is(MessageType::MsgApp) && takes_appends();
             let mut encoded = 0;
-            // Only valid appends fit the frame of a run, so they need no other check.
+            // `push_appends` takes only valid appends of one entry, so they need no `admit`.
             if !has_faults && (guard.is_some() || begins_appends()) {
                 let guard = guard.get_or_insert_with(|| self.begin_run(peer, StreamKind::Msgapp));
                 encoded = guard.push_appends(rest);
@@ -237,14 +237,14 @@ impl<'a> SendCall<'a> {
         if peer.faults.is_paused() {
             self.drop_message(peer, DropReason::Paused, Dropped::of(message.view()));
         } else if peer.faults.affect(MessagePath::Sent) {
-            self.hold(peer, message.into_frame());
+            self.delay_by_fault(peer, message.into_frame());
         } else {
             self.push(peer, guards, message);
         }
     }
 
     #[cold]
-    fn hold(&mut self, peer: &PeerShared, frame: Frame) {
+    fn delay_by_fault(&mut self, peer: &PeerShared, frame: Frame) {
         let dropped = peer.hold(MessagePath::Sent, self.moment.now, [frame]);
         self.sent.accepted += usize::from(dropped.is_empty());
         for lost in &dropped {
@@ -309,9 +309,9 @@ impl<'a> SendCall<'a> {
                 Remaining::Nothing => {}
                 Remaining::NewWork => self.leave_to_core(peer, kind),
                 Remaining::NotifiedWork => self.wake_later(peer),
-                Remaining::HeldMessages => {
+                Remaining::Gathered => {
                     peer.post_dirty(Dirty::Stream(kind));
-                    peer.core.wake_timer.fire_by(self.moment.now + HELD_MAX);
+                    peer.core.wake_timer.fire_by(self.moment.now + GATHER_WAIT_MAX);
                 }
             }
         }

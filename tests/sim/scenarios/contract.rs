@@ -18,9 +18,9 @@ fn engines() -> Plan {
     Plan { has_engines: true, socket_bytes_max: Some(256 << 10), ..Plan::default() }
 }
 
-/// Member 1 has left a message of each priority, and takes nothing.
+/// Member 1 has left a message of each priority, and takes nothing. Only its own dials succeed.
 fn with_untaken_messages() -> World {
-    let world = connected(engines());
+    let world = connected(Plan { undialled: Some(1), ..engines() });
     set_appetite(|member, _| member != 1);
     world.send(0, &[1], BULK, 1, 0);
     world.send(0, &[1], URGENT, 1, 0);
@@ -106,7 +106,7 @@ pub(super) fn a_peer_that_does_not_read_leaves_room_for_another() {
     let world = connected(Plan { has_third_member: true, queued_bytes_max: Some(16 << 20), ..engines() });
     set_appetite(|member, _| member != 1);
     assert!(world.send(0, &[1], BULK, 30, 1 << 20) < 30);
-    assert_eq!(world.send(0, &[2], BULK, 8, 1 << 20), 8);
+    assert_eq!(world.send(0, &[2], BULK, 7, 1 << 20), 7);
 }
 
 #[test]

@@ -10,7 +10,7 @@ use crate::chance::{ms, us};
 use crate::load::Topic;
 use crate::plan::Plan;
 use crate::wire::Fault;
-use crate::world::{HELD_MAX, World};
+use crate::world::{GATHER_WAIT_MAX, World};
 
 /// Six of these fill the write of a thread that gathers.
 const BATCH_BYTES: usize = 6_000;
@@ -74,7 +74,7 @@ pub(super) fn a_thread_that_never_pauses_gathers_its_appends() {
     let before = send_until_held(&world);
     assert_eq!(send_paced(&world, APPEND, 60, BATCH_BYTES, us(5)), 10);
     assert!(is_held(&world));
-    world.run_for(HELD_MAX);
+    world.run_for(GATHER_WAIT_MAX);
     assert_eq!(delivered(APPEND), before + 60);
     send_paced(&world, HEARTBEAT, 601, BATCH_BYTES, us(5));
     world.run_for(us(50));
@@ -98,7 +98,7 @@ pub(super) fn a_thread_that_stops_repeatedly_is_seldom_held() {
     let is_round_held = |round: &usize| {
         send_paced(&world, APPEND, 200 + round, BATCH_BYTES, us(5));
         let is_held = is_held(&world);
-        world.run_for(HELD_MAX);
+        world.run_for(GATHER_WAIT_MAX);
         is_held
     };
     let held = (0..20).filter(is_round_held).count();

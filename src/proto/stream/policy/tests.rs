@@ -106,7 +106,7 @@ fn a_thread_that_stops_repeatedly_is_held_less_and_less_often() {
     sender.until_held();
     let mut direct = DIRECT_BATCHES_MIN;
     for _ in 0..12 {
-        sender.look(HELD_MAX);
+        sender.look(GATHER_WAIT_MAX);
         assert!(sender.until_held() >= direct - 1);
         direct = (2 * direct).min(DIRECT_BATCHES_MAX);
     }
@@ -114,6 +114,6 @@ fn a_thread_that_stops_repeatedly_is_held_less_and_less_often() {
     // Filled writes show that the thread sends continuously again.
     (0..FILLED_MIN).for_each(|_| assert!(!sender.is_held(INTERVAL, GATHERED_BYTES)));
     sender.until_held();
-    sender.look(HELD_MAX);
+    sender.look(GATHER_WAIT_MAX);
     assert!(sender.until_held() < 2 * DIRECT_BATCHES_MIN);
 }
