@@ -10,6 +10,7 @@ use crate::error::ConfigError;
 use crate::event::{NoObserver, Observer};
 use crate::id::{ClusterId, MemberId};
 use crate::proto::codec::{Dialect, FrameLimits};
+use crate::proto::compression;
 use crate::proto::handshake::Identity;
 use crate::proto::peer_url::{PeerUrl, PeerUrls};
 use crate::proto::pipeline::{PIPELINE_MESSAGES_MAX, POST_TIMEOUT};
@@ -90,6 +91,44 @@ pub enum Placement {
     Spread,
     /// Everything runs on this core, except peers that `Transport::add_peer_on` places elsewhere.
     Core(usize),
+}
+
+/// To which peers this member compresses what it sends on the bulk link, and its snapshots. Both need the feature `zstd`.
+/// `docs/transport/wide-area.md` says when that pays.
+#[derive(Clone, Default)]
+#[non_exhaustive]
+pub enum Compression {
+    /// Compresses nothing. With the feature, the member still accepts what its peers compress.
+    #[default]
+    Off,
+    /// Compresses to each peer that accepts it.
+    All,
+    /// Compresses to the peers for which this returns true. A core asks it every 100 ms for each peer, so it must not block.
+    To(Arc<dyn Fn(MemberId) -> bool + Send + Sync>),
+}
+
+impl Compression {
+    pub(crate) const fn is_off(&self) -> bool {
+        matches!(self, Self::Off)
+    }
+
+    pub(crate) fn applies_to(&self, peer: MemberId) -> bool {
+        match self {
+            Self::Off => false,
+            Self::All => true,
+            Self::To(is_chosen) => is_chosen(peer),
+        }
+    }
+}
+
+impl std::fmt::Debug for Compression {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(match self {
+            Self::Off => "Off",
+            Self::All => "All",
+            Self::To(_) => "To(..)",
+        })
+    }
 }
 
 /// Settings of one transport. [`Config::new`] sets etcd's defaults, which suit most clusters.
@@ -187,6 +226,8 @@ pub struct Config {
     /// Uses links: one connection for both directions of a stream. Default: on. Both ends must be raftring
     /// members that enable it; other members ignore the offer.
     pub links: bool,
+    /// Compresses with the history of each connection. Default: off.
+    pub compression: Compression,
     /// Handles [requests](crate::Transport::request) from other members. Without a handler their requests
     /// fail.
     pub requests: Option<Arc<dyn PeerRequests>>,
@@ -250,6 +291,7 @@ impl Config {
             probe_interval: Some(PROBE_INTERVAL),
             stream_round_trips: true,
             links: true,
+            compression: Compression::Off,
             requests: None,
             link_runtime: None,
             routes: None,
@@ -288,6 +330,8 @@ impl Config {
             ("cluster_id", "0 is not a valid id: give the id that all members share")
         } else if self.listen_tls && self.tls.is_none() {
             ("tls", "`listen_tls` needs a certificate: set `tls`")
+        } else if !self.compression.is_off() && !compression::IS_BUILT {
+            ("compression", "this build cannot compress: turn on the cargo feature `zstd`")
         } else if !(0.001..=1_000.0).contains(&self.dial_frequency) {
             ("dial_frequency", "give dials per second, from 0.001 to 1,000; etcd uses 10")
         } else if !(1..=1 << 20).contains(&self.lane_messages_max) {

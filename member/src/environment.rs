@@ -9,7 +9,7 @@ use raftring::Tls;
 
 use crate::config::TOKEN_BYTES;
 use crate::stderr::{LEVEL_VARIABLE, Verbosity};
-use crate::{Config, Failure, os_error};
+use crate::{Compression, Config, Failure, os_error};
 
 /// A file of this size or more is refused as a token file.
 const TOKEN_FILE_BYTES_MAX: u64 = 8 << 10;
@@ -19,19 +19,20 @@ const NO_TOKEN_FILE: &str = "the token's file does not exist. Its name is not sh
 
 impl Config {
     /// Sets [`Config::admin_token`] and [`Config::tls`] from the environment variables that `raftring-ctl` reads, too. It also
-    /// sets [`Config::zone`] and [`Config::leader_priority`]. A setting stays as it is if its variables are unset or empty. Spaces
-    /// and line ends around a value are ignored.
+    /// sets [`Config::zone`], [`Config::compression`] and [`Config::leader_priority`]. A setting stays as it is if its variables are
+    /// unset or empty. Spaces and line ends around a value are ignored.
     ///
     /// | variable | has |
     /// |---|---|
     /// | `RAFTRING_TOKEN` or `RAFTRING_TOKEN_FILE` | the token, or the path of a file with it |
     /// | `RAFTRING_CERT`, `RAFTRING_KEY`, `RAFTRING_CACERT` | the paths for [`Tls::new`]: all three or none |
     /// | `RAFTRING_ZONE` | the zone |
+    /// | `RAFTRING_COMPRESSION` | `off`, `zones` or `all` |
     /// | `RAFTRING_LEADER_PRIORITY` | the priority, from 0 to 255 |
     ///
     /// # Errors
-    /// [`Failure::Config`] if the variables contradict each other, the token's file cannot be read, or the priority or the
-    /// level in `RAFTRING_LOG` is invalid.
+    /// [`Failure::Config`] if the variables contradict each other, the token's file cannot be read, or a value is
+    /// invalid.
     pub fn with_env(self) -> Result<Self, Failure> {
         self.with_variables(|name| std::env::var_os(name))
     }
@@ -60,6 +61,15 @@ impl Config {
         let trimmed =
             |name| Some(get(name)?.to_string_lossy().trim().to_owned()).filter(|text| !text.is_empty());
         self.zone = trimmed("RAFTRING_ZONE").or(self.zone);
+        if let Some(text) = trimmed("RAFTRING_COMPRESSION") {
+            let Some(compression) = Compression::named(&text) else {
+                return wrong(
+                    "compression",
+                    &format!("RAFTRING_COMPRESSION is {text:?}: give off, zones or all"),
+                );
+            };
+            self.compression = compression;
+        }
         if let Some(text) = trimmed("RAFTRING_LEADER_PRIORITY") {
             let Ok(priority) = text.parse() else {
                 let advice =
@@ -139,6 +149,9 @@ mod tests {
         );
         assert_eq!(with(&[("RAFTRING_TOKEN", "t\r")]).expect("valid").admin_token.as_deref(), Some("t"));
         assert_eq!(with(&[("RAFTRING_ZONE", " eu-1\r")]).expect("valid").zone.as_deref(), Some("eu-1"));
+        let zones = with(&[("RAFTRING_COMPRESSION", " Zones\r")]).expect("valid");
+        assert_eq!(zones.compression, Compression::BetweenZones);
+        assert!(with(&[("RAFTRING_COMPRESSION", "zstd")]).is_err());
         let both = [("RAFTRING_TOKEN", "t"), ("RAFTRING_TOKEN_FILE", "f")];
         for wrong in [&files[..2], &both, &both[1..], &[("RAFTRING_TOKEN_FILE", "/dev/zero")]] {
             assert!(matches!(with(wrong), Err(Failure::Config { .. })), "{wrong:?}");

@@ -51,15 +51,7 @@ impl Share {
 
     /// Resizes the share to `bytes`.
     pub fn resize(&mut self, bytes: usize) -> Result<(), NoRoom> {
-        let resized = |held: usize| {
-            let sum = held - self.bytes + bytes;
-            (bytes <= self.bytes || sum <= PROCESS_BYTES_MAX).then_some(sum)
-        };
-        if bytes <= CONNECTION_BYTES_MAX
-            && self.of.bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, resized).is_ok()
-        {
-            self.bytes = bytes;
-            self.leave_large_frame();
+        if self.resize_without_slot(bytes).is_ok() {
             return Ok(());
         }
         self.large_frame = self.large_frame || !self.of.large_frame.swap(true, Ordering::Acquire);
@@ -67,6 +59,18 @@ impl Share {
             return Err(NoRoom);
         }
         self.of.bytes.fetch_sub(std::mem::take(&mut self.bytes), Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// Like [`Share::resize`], for memory that is kept for long, and so must not take the large-frame slot.
+    pub(crate) fn resize_without_slot(&mut self, bytes: usize) -> Result<(), NoRoom> {
+        let resized = |held: usize| {
+            let sum = (held - self.bytes).saturating_add(bytes);
+            (bytes <= self.bytes || bytes <= CONNECTION_BYTES_MAX && sum <= PROCESS_BYTES_MAX).then_some(sum)
+        };
+        self.of.bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, resized).map_err(|_| NoRoom)?;
+        self.bytes = bytes;
+        self.leave_large_frame();
         Ok(())
     }
 

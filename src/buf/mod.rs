@@ -12,7 +12,6 @@ mod pool;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-#[cfg(test)]
 pub(crate) use budget::Budget;
 #[doc(hidden)]
 pub use budget::{NoRoom, POSTED, STREAMED, Share};

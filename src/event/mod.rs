@@ -475,6 +475,8 @@ pub enum Event {
     /// once, until the reason changes or a link comes up. [`NoLinkReason::NotConfirmed`] is reported only
     /// with `Config::requests`, groups or an engine.
     NoLink { peer: MemberId, kind: StreamKind, reason: NoLinkReason },
+    /// The kernel's send buffer has limited the rate of a link on a long path. Reported once for each peer.
+    SendBufferLimits { peer: MemberId, round_trip: Duration },
 }
 
 /// Identifies the transport that reported an event.

@@ -7,7 +7,7 @@ use std::task::Waker;
 
 use bytes::Bytes;
 
-use super::mail::{Item, Mail};
+use super::mail::{CLASSES, Class, Mail};
 use super::{Input, InputSender, Peers};
 use crate::config::Config;
 use crate::cores::{Cores, CoresConfig};
@@ -24,14 +24,17 @@ const SPARE_INPUTS_MAX: usize = 1 << 14;
 pub(crate) struct Intake<T> {
     mail: Arc<Mail<T>>,
     pub(crate) peers: Peers,
-    ready: VecDeque<Input<T>>,
-    /// The list that is exchanged for that of the mail.
-    spare: Vec<Item<T>>,
+    /// By [`Class`].
+    ready: [VecDeque<Input<T>>; CLASSES],
+    /// The class of the last input.
+    turn: usize,
+    /// The classes that had no ready input when the current look began.
+    is_wanted: [bool; CLASSES],
     has_stopped: bool,
 }
 
 impl<T: Send + 'static> Intake<T> {
-    /// Starts a transport with a core of its own. That core seldom has work, so it does not poll.
+    /// Starts a transport with its own core. That core seldom has work, so it does not poll.
     pub(super) fn start(config: Config) -> Result<Self, StartError> {
         Self::start_with(config, |config, application| {
             let mut settings = CoresConfig::unpinned(1);
@@ -58,7 +61,14 @@ impl<T: Send + 'static> Intake<T> {
         config.link_runtime = Some(Arc::clone(&mail) as _);
         let transport = start(config, Application::ReadingEngine(Arc::clone(&mail) as _))?;
         let peers = Peers::new(transport);
-        Ok(Self { mail, peers, ready: VecDeque::new(), spare: Vec::new(), has_stopped: false })
+        Ok(Self {
+            mail,
+            peers,
+            ready: Default::default(),
+            turn: 0,
+            is_wanted: [true; CLASSES],
+            has_stopped: false,
+        })
     }
 }
 
@@ -68,34 +78,45 @@ impl<T> Intake<T> {
     }
 
     pub(crate) fn has_ready(&self) -> bool {
-        !self.ready.is_empty() || self.has_stopped
+        self.ready.iter().any(|list| !list.is_empty()) || self.has_stopped
     }
 
+    /// Takes from one class until that is empty, or until the next look.
     #[inline]
     pub(crate) fn next(&mut self) -> Option<Input<T>> {
-        self.ready.pop_front().or_else(|| self.has_stopped.then_some(Input::Stopped))
+        for _ in 0..CLASSES {
+            if let Some(input) = self.ready[self.turn].pop_front() {
+                return Some(input);
+            }
+            self.turn = (self.turn + 1) % CLASSES;
+        }
+        self.has_stopped.then_some(Input::Stopped)
     }
 
-    /// Makes the mail ready, and passes each new lease to `register`. Call this only when no input is ready, which bounds the
-    /// memory.
-    pub(crate) fn take_mail(&mut self, mut register: impl FnMut(LinkReader)) {
-        self.ready.shrink_to(SPARE_INPUTS_MAX);
-        let refused = self.mail.take(&mut self.spare);
-        for item in self.spare.drain(..) {
-            match item {
-                Item::Input(Input::Stopped) => self.has_stopped = true,
-                Item::Input(input) => self.ready.push_back(input),
-                Item::Lease(link) => register(link),
-            }
+    /// Begins to look for input: takes the mail, and passes each new lease to `register`. Only the classes without ready input get
+    /// more, which bounds the memory.
+    pub(crate) fn take_mail(&mut self, register: impl FnMut(LinkReader)) {
+        if self.has_stopped {
+            return;
         }
-        self.spare.shrink_to(SPARE_INPUTS_MAX);
-        for id in refused {
+        self.turn = (self.turn + 1) % CLASSES;
+        self.is_wanted = self.ready.each_ref().map(VecDeque::is_empty);
+        for list in self.ready.iter_mut().filter(|list| list.is_empty()) {
+            list.shrink_to(SPARE_INPUTS_MAX);
+        }
+        let taken = self.mail.take(&mut self.ready);
+        self.has_stopped = taken.is_stopped;
+        taken.leases.into_iter().for_each(register);
+        for id in taken.refused {
             self.peers.transport().offer_again(id);
         }
     }
 
-    /// Reads a link once. Returns true if it may have more. After an error the caller drops the link.
+    /// Reads a link once, if its class is wanted. Returns true if it may have more. After an error the caller drops the link.
     pub(crate) fn read(&mut self, link: &mut LinkReader) -> io::Result<bool> {
+        if !self.is_wanted[Class::from(link.priority()) as usize] {
+            return Ok(true);
+        }
         link.read_input(&mut FromPeer { from: link.peer(), ready: &mut self.ready })
     }
 
@@ -111,7 +132,7 @@ impl<T> Intake<T> {
 
 impl<T> Drop for Intake<T> {
     fn drop(&mut self) {
-        self.ready.clear();
+        self.ready = Default::default();
         self.mail.close();
         self.peers.flush();
         self.peers.transport().stop();
@@ -120,16 +141,17 @@ impl<T> Drop for Intake<T> {
 
 struct FromPeer<'a, T> {
     from: MemberId,
-    ready: &'a mut VecDeque<Input<T>>,
+    ready: &'a mut [VecDeque<Input<T>>; CLASSES],
 }
 
 impl<T> TakesInput for FromPeer<'_, T> {
     fn take_request(&mut self, body: Bytes, responder: Responder) {
-        self.ready.push_back(Input::Request { from: self.from, body, responder });
+        self.ready[Class::Urgent as usize].push_back(Input::Request { from: self.from, body, responder });
     }
 
     fn take_bytes(&mut self, priority: Priority, bytes: &mut Bytes) -> bool {
-        self.ready.push_back(Input::Message { from: self.from, priority, bytes: std::mem::take(bytes) });
+        let message = Input::Message { from: self.from, priority, bytes: std::mem::take(bytes) };
+        self.ready[Class::from(priority) as usize].push_back(message);
         true
     }
 }

@@ -1,5 +1,6 @@
 //! The queue through which an engine gets all input that it does not read itself.
 
+use std::collections::VecDeque;
 use std::fmt;
 use std::mem;
 use std::sync::Arc;
@@ -16,7 +17,7 @@ use crate::requests::{LinkReader, LinkRuntime, PeerRequests, Responder};
 use crate::shared::presence::{Presence, ReadsLinks};
 use crate::sync::Mutex;
 
-/// The core stops reading while this many of its messages, or of their bytes, wait here.
+/// The core stops reading while this many messages of one priority, or of their bytes, wait here.
 const MESSAGES_MAX: usize = 4096;
 const BYTES_MAX: usize = 16 << 20;
 
@@ -26,10 +27,21 @@ const LOCAL_INPUTS_MAX: usize = 1 << 16;
 /// Limit on the dials of unknown members that wait here. Such a member dials again.
 const UNKNOWN_MAX: usize = 64;
 
-/// A lease shares the queue with the messages that the core has read from its link before, which keeps their order.
-pub(super) enum Item<T> {
-    Input(Input<T>),
-    Lease(LinkReader),
+/// Each class of input has its own queues and limits, so a flood of one does not delay the others.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum Class {
+    /// Urgent messages, requests and events.
+    Urgent,
+    Bulk,
+    Local,
+}
+
+pub(super) const CLASSES: usize = 3;
+
+impl From<Priority> for Class {
+    fn from(priority: Priority) -> Self {
+        if priority == Priority::Bulk { Self::Bulk } else { Self::Urgent }
+    }
 }
 
 pub(super) struct Mail<T> {
@@ -38,46 +50,79 @@ pub(super) struct Mail<T> {
 }
 
 struct State<T> {
-    items: Vec<Item<T>>,
-    counts: Counts,
-    /// The peers whose messages have found no room, and wait at the core.
-    refused: Vec<MemberId>,
+    queues: [Queue<T>; CLASSES],
+    leases: Vec<LinkReader>,
+    is_stopped: bool,
     /// Set while the engine waits for input.
     waker: Option<Waker>,
     is_closed: bool,
+}
+
+struct Queue<T> {
+    inputs: VecDeque<Input<T>>,
+    counts: Counts,
+    /// The peers whose messages have found no room, and wait at the core.
+    refused: Vec<MemberId>,
 }
 
 #[derive(Default)]
 struct Counts {
     messages: usize,
     bytes: usize,
-    local_inputs: usize,
     events: usize,
     unknown: usize,
 }
 
+/// What the engine has taken besides inputs.
+#[derive(Default)]
+pub(super) struct Taken {
+    /// The peers whose messages should be offered again.
+    pub(super) refused: Vec<MemberId>,
+    pub(super) leases: Vec<LinkReader>,
+    pub(super) is_stopped: bool,
+}
+
+impl<T> State<T> {
+    const fn queue(&mut self, class: Class) -> &mut Queue<T> {
+        &mut self.queues[class as usize]
+    }
+
+    fn has_no_input(&self) -> bool {
+        self.queues.iter().all(|queue| queue.inputs.is_empty())
+    }
+}
+
 impl<T> Mail<T> {
     pub(super) fn new() -> Self {
-        let counts = Counts::default();
-        let state = State { items: Vec::new(), counts, refused: Vec::new(), waker: None, is_closed: false };
+        let queue = |_| Queue { inputs: VecDeque::new(), counts: Counts::default(), refused: Vec::new() };
+        let queues = std::array::from_fn(queue);
+        let state = State { queues, leases: Vec::new(), is_stopped: false, waker: None, is_closed: false };
         Self { state: Mutex::new(state), presence: Presence::default() }
     }
 
-    /// Moves all items into the empty list `items`. Returns the peers whose messages should be offered again.
-    pub(super) fn take(&self, items: &mut Vec<Item<T>>) -> Vec<MemberId> {
-        debug_assert!(items.is_empty(), "the earlier items were handled");
+    /// Fills each empty list with the inputs of its class.
+    pub(super) fn take(&self, lists: &mut [VecDeque<Input<T>>; CLASSES]) -> Taken {
         self.presence.note_busy();
+        let mut taken = Taken::default();
         let mut state = self.state.lock();
-        mem::swap(&mut state.items, items);
-        state.counts = Counts::default();
+        for (queue, list) in state.queues.iter_mut().zip(lists).filter(|(_, list)| list.is_empty()) {
+            mem::swap(&mut queue.inputs, list);
+            queue.counts = Counts::default();
+            taken.refused.append(&mut queue.refused);
+        }
+        // A lease follows what the core has read from its link before, which keeps the order.
+        if state.queue(Class::Urgent).inputs.is_empty() && state.queue(Class::Bulk).inputs.is_empty() {
+            taken.leases = mem::take(&mut state.leases);
+        }
+        taken.is_stopped = state.is_stopped && state.has_no_input();
         state.waker = None;
-        mem::take(&mut state.refused)
+        taken
     }
 
     /// Lets the next item wake the engine. Returns false if there is one already.
     pub(super) fn begin_wait(&self, waker: &Waker) -> bool {
         let mut state = self.state.lock();
-        let is_empty = state.items.is_empty();
+        let is_empty = state.has_no_input() && state.leases.is_empty() && !state.is_stopped;
         if is_empty {
             state.waker = Some(waker.clone());
             self.presence.note_waiting();
@@ -95,7 +140,8 @@ impl<T> Mail<T> {
     pub(super) fn close(&self) {
         let mut state = self.state.lock();
         state.is_closed = true;
-        let items = mem::take(&mut state.items);
+        let items =
+            (state.queues.each_mut().map(|queue| mem::take(&mut queue.inputs)), mem::take(&mut state.leases));
         // Dropping an item may run the application's code, or send a refusal.
         drop(state);
         drop(items);
@@ -116,21 +162,15 @@ impl<T> Mail<T> {
         Ok(result)
     }
 
-    fn post_item(&self, item: Item<T>) {
-        // A dropped request is refused, and a dropped lease returns to its core.
-        let _ = self.post(item, |state, item| state.items.push(item));
-    }
-
     /// An event takes the place of an equal one, so that a link which keeps breaking cannot fill the queue.
     fn post_event(&self, event: Input<T>) {
         let _ = self.post(event, |state, event| {
-            if state.counts.events > 0 {
-                state
-                    .items
-                    .retain(|item| !matches!(item, Item::Input(other) if is_same_event(other, &event)));
+            let queue = state.queue(Class::Urgent);
+            if queue.counts.events > 0 {
+                queue.inputs.retain(|other| !is_same_event(other, &event));
             }
-            state.counts.events += 1;
-            state.items.push(Item::Input(event));
+            queue.counts.events += 1;
+            queue.inputs.push_back(event);
         });
     }
 }
@@ -148,16 +188,17 @@ fn is_same_event<T>(one: &Input<T>, other: &Input<T>) -> bool {
 impl<T: Send + 'static> Engine for Mail<T> {
     fn receive(&self, from: MemberId, priority: Priority, messages: &[Bytes]) -> usize {
         let taken = self.post((), |state, ()| {
-            if state.counts.messages >= MESSAGES_MAX || state.counts.bytes >= BYTES_MAX {
-                if !state.refused.contains(&from) {
-                    state.refused.push(from);
+            let queue = state.queue(priority.into());
+            if queue.counts.messages >= MESSAGES_MAX || queue.counts.bytes >= BYTES_MAX {
+                if !queue.refused.contains(&from) {
+                    queue.refused.push(from);
                 }
                 return 0;
             }
-            state.counts.messages += messages.len();
+            queue.counts.messages += messages.len();
             for bytes in messages {
-                state.counts.bytes += bytes.len();
-                state.items.push(Item::Input(Input::Message { from, priority, bytes: bytes.clone() }));
+                queue.counts.bytes += bytes.len();
+                queue.inputs.push_back(Input::Message { from, priority, bytes: bytes.clone() });
             }
             messages.len()
         });
@@ -170,9 +211,10 @@ impl<T: Send + 'static> Engine for Mail<T> {
 
     fn report_unknown(&self, member: MemberId, urls: &[String]) {
         let _ = self.post((), |state, ()| {
-            if state.counts.unknown < UNKNOWN_MAX {
-                state.counts.unknown += 1;
-                state.items.push(Item::Input(Input::Unknown { member, urls: urls.to_vec() }));
+            let queue = state.queue(Class::Urgent);
+            if queue.counts.unknown < UNKNOWN_MAX {
+                queue.counts.unknown += 1;
+                queue.inputs.push_back(Input::Unknown { member, urls: urls.to_vec() });
             }
         });
     }
@@ -192,19 +234,22 @@ impl<T: Send + 'static> ReadsLinks for Mail<T> {
     }
 
     fn report_stopped(&self) {
-        self.post_event(Input::Stopped);
+        let _ = self.post((), |state, ()| state.is_stopped = true);
     }
 }
 
 impl<T: Send + 'static> PeerRequests for Mail<T> {
     fn serve(&self, from: MemberId, body: Bytes, responder: Responder) {
-        self.post_item(Item::Input(Input::Request { from, body, responder }));
+        // A dropped request is refused.
+        let request = Input::Request { from, body, responder };
+        let _ = self.post(request, |state, request| state.queue(Class::Urgent).inputs.push_back(request));
     }
 }
 
 impl<T: Send + 'static> LinkRuntime for Mail<T> {
     fn spawn(&self, link: LinkReader) {
-        self.post_item(Item::Lease(link));
+        // A dropped lease returns to its core.
+        let _ = self.post(link, |state, link| state.leases.push(link));
     }
 }
 
@@ -218,11 +263,11 @@ impl<T> InputSender<T> {
     /// If 65,536 such inputs wait for the engine, or the receiving end was dropped. The error returns the input.
     pub fn try_send(&self, input: T) -> Result<(), TrySendError<T>> {
         let posted = self.0.post(input, |state, input| {
-            if state.counts.local_inputs == LOCAL_INPUTS_MAX {
+            let inputs = &mut state.queue(Class::Local).inputs;
+            if inputs.len() == LOCAL_INPUTS_MAX {
                 return Err(TrySendError::Full(input));
             }
-            state.counts.local_inputs += 1;
-            state.items.push(Item::Input(Input::Local(input)));
+            inputs.push_back(Input::Local(input));
             Ok(())
         });
         posted.map_err(TrySendError::Disconnected)?

@@ -7,7 +7,7 @@ use std::fmt;
 use std::future::poll_fn;
 use std::io;
 use std::task::{Context, Poll, Waker};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
@@ -21,6 +21,9 @@ use crate::config::Config;
 use crate::error::StartError;
 use crate::proto::stream::policy::ROUND_MAX;
 use crate::requests::LinkReader;
+
+/// A task yields after this time even if it has not handled all input that it has read. Each yield splits the writes of that input.
+const BACKLOG_ROUND_MAX: Duration = Duration::from_millis(10);
 
 /// All input of an engine that runs as a task on tokio: [`Inputs`](crate::Inputs) for async code.
 ///
@@ -119,13 +122,15 @@ impl<T> TokioInputs<T> {
     /// # Cancel safety
     /// If the future is dropped, as by `select!`, no input is lost.
     pub async fn receive(&mut self) -> Input<T> {
+        // An engine that always has input must let the runtime flush, fire its timers and look at the sockets.
+        let round_max = if self.intake.has_ready() { BACKLOG_ROUND_MAX } else { ROUND_MAX };
+        if self.round_began.elapsed() >= round_max {
+            self.round_began = Instant::now();
+            self.read(&mut Context::from_waker(Waker::noop()));
+            task::yield_now().await;
+        }
         if let Some(input) = self.intake.next() {
             return input;
-        }
-        // An engine that always has input must let the runtime flush, and look at the sockets.
-        if self.round_began.elapsed() >= ROUND_MAX {
-            self.round_began = Instant::now();
-            task::yield_now().await;
         }
         let mut wait = Wait { inputs: self, has_begun: false };
         poll_fn(move |cx| wait.poll(cx)).await

@@ -151,7 +151,7 @@ impl<T> Inputs<T> {
         if is_round_over && self.intake.peers.has_unflushed() {
             self.intake.peers.flush();
         }
-        if !self.intake.has_ready() {
+        if is_round_over || !self.intake.has_ready() {
             self.intake.take_mail(|link| self.links.add(link));
             // The links get their turn, however much mail there is.
             if is_round_over || is_thorough && !self.intake.has_ready() {

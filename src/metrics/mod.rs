@@ -32,8 +32,9 @@ pub use registry::{FOREIGN_IDS_MAX, MEMBERS_MAX, Metrics};
 #[doc(hidden)]
 pub use stage::Stages;
 pub use stage::{Latencies, Latency, RoundTrips, Stage};
-pub(crate) use traffic::FlushCounts;
 #[doc(hidden)]
+pub(crate) use traffic::Compressed;
+pub(crate) use traffic::FlushCounts;
 pub use traffic::Follower;
 pub use traffic::{AppendMeter, FLUSH_MESSAGES, Flushes, Server};
 #[doc(hidden)]

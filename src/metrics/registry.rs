@@ -9,7 +9,7 @@ use super::family::{Families, Kind, Value};
 use super::member::MemberMetrics;
 use super::number::Counter;
 use super::peer::PeerMetrics;
-use super::traffic::{Flushes, REASONS, Server};
+use super::traffic::{Compressed, Flushes, REASONS, Server};
 use crate::event::RejectReason;
 use crate::id::MemberId;
 use crate::proto::codec::StreamKind;
@@ -33,6 +33,7 @@ pub struct Metrics {
     /// Id 0, the sender of stream heartbeats.
     id_zero: Arc<PeerMetrics>,
     other: Arc<PeerMetrics>,
+    compressed_to_other: Arc<Compressed>,
     address: Arc<PeerMetrics>,
     unknown_sender: Arc<PeerMetrics>,
     flushes: [Flushes; 2],
@@ -46,6 +47,7 @@ pub struct Metrics {
 #[derive(Debug, Default)]
 struct Known {
     metrics: Arc<PeerMetrics>,
+    compressed: Arc<Compressed>,
     /// The application has added this id; it was not only named by remote senders.
     is_member: bool,
 }
@@ -66,6 +68,11 @@ impl Metrics {
     /// Returns the metrics of a member that the application has added.
     pub fn of_member(&self, id: MemberId) -> Arc<PeerMetrics> {
         self.add(id, true)
+    }
+
+    /// Call this after [`Metrics::of`] or [`Metrics::of_member`].
+    pub(crate) fn compressed(&self, id: MemberId) -> Arc<Compressed> {
+        Arc::clone(self.ids.read().get(&id).map_or(&self.compressed_to_other, |known| &known.compressed))
     }
 
     /// Gives an id its own label values, unless the limit for its kind is reached.
@@ -163,8 +170,28 @@ impl Metrics {
             }
         }
         self.traffic(&mut families, local);
+        self.compression(&mut families, local);
         self.member.export(&mut families, local);
         families
+    }
+
+    fn compression(&self, families: &mut Families, local: MemberId) {
+        let ids = self.ids.read();
+        let mut peers =
+            Vec::from_iter(ids.iter().map(|(id, known)| (id.to_string(), known.compressed.get())));
+        peers.sort();
+        peers.push(("other".to_owned(), self.compressed_to_other.get()));
+        peers.retain(|(_, [before, _])| *before > 0);
+        let counters = [
+            ("raftring_compression_input_bytes_total", "Bytes for a peer with compression, before it."),
+            ("raftring_compression_output_bytes_total", "The same bytes, as they were sent."),
+        ];
+        for (side, (name, help)) in counters.into_iter().enumerate() {
+            families.begin(Kind::Counter, name, &["Local", "To"], help);
+            for (peer, bytes) in &peers {
+                families.sample([&local, peer], Value::Count(bytes[side]));
+            }
+        }
     }
 
     fn traffic(&self, families: &mut Families, local: MemberId) {

@@ -4,6 +4,7 @@
 use std::time::{Duration, Instant};
 
 use super::number::Counter;
+use crate::proto::compression::Sizes;
 use crate::proto::stats::{FollowerStats, Rate};
 use crate::sync::Mutex;
 
@@ -164,6 +165,26 @@ impl Flushes {
     /// Returns the number of messages in all flushes.
     pub fn messages(&self) -> u64 {
         self.messages.get()
+    }
+}
+
+/// The bytes for one peer, before and after compression.
+#[derive(Debug, Default)]
+pub(crate) struct Compressed {
+    before: Counter,
+    after: Counter,
+}
+
+impl Compressed {
+    pub(crate) fn add(&self, Sizes { before, after }: Sizes) {
+        if before > 0 {
+            self.before.add(before as u64);
+            self.after.add(after as u64);
+        }
+    }
+
+    pub(super) fn get(&self) -> [u64; 2] {
+        [self.before.get(), self.after.get()]
     }
 }
 

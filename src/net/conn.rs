@@ -22,7 +22,6 @@ use super::tls::{Credentials, Halves, Opener, Sealer};
 use super::{options, sys};
 use crate::buf::{Block, Chain, Pool};
 use crate::id::MemberId;
-use crate::proto::connection::Retransmitting;
 use crate::runtime::core::Core;
 use crate::runtime::driver::{Descriptor, Stream};
 
@@ -95,8 +94,8 @@ impl SocketHandle {
         let _ = self.descriptor.with(|socket| options::set_user_timeout(socket, timeout));
     }
 
-    pub(crate) fn retransmitting(&self) -> Option<Retransmitting> {
-        self.descriptor.with(|socket| Ok(sys::retransmitting(socket))).ok().flatten()
+    pub(crate) fn tcp_info(&self) -> Option<sys::TcpInfo> {
+        self.descriptor.with(|socket| Ok(sys::TcpInfo::of(socket))).ok()
     }
 
     /// Receives available data without blocking; 0 means EOF.

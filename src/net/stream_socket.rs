@@ -10,12 +10,13 @@ use smallvec::SmallVec;
 
 use super::tls::{Opener, Sealer};
 use crate::buf::Chain;
+use crate::proto::compression::{self, Compressor, Sizes};
 
 /// Maximum number of slices in one direct send; longer chains go through the ring.
 const SLICES_MAX: usize = 64;
 
 /// The most that one call encrypts or sends. That takes a few milliseconds, and is more than a chain of small messages has.
-pub(crate) const CALL_BYTES_MAX: usize = 5 << 20;
+const CALL_BYTES_MAX: usize = 5 << 20;
 
 /// The core encrypts a longer chain in pieces of this size.
 const PIECE_BYTES: usize = 512 << 10;
@@ -51,33 +52,74 @@ pub(crate) struct StreamSocket {
     /// A duplicate, because the core owns the connection's descriptor.
     socket: Box<dyn SendNow>,
     sealer: Option<Sealer>,
+    /// `Some` from the time when compression was first turned on, because the peer keeps the history.
+    compressor: Option<Box<Compressor>>,
+    is_compression_on: bool,
+    /// The write that has begun is compressed.
+    compresses: bool,
 }
 
 impl StreamSocket {
     pub(crate) fn new(socket: impl SendNow + 'static, sealer: Option<Sealer>) -> Self {
-        Self { socket: Box::new(socket), sealer }
-    }
-
-    pub(crate) const fn is_sealed(&self) -> bool {
-        self.sealer.is_some()
-    }
-
-    /// Returns the encrypted form of a chain, which must then be sent; `None` without TLS.
-    pub(crate) fn seal(&mut self, chain: &Chain) -> io::Result<Option<Chain>> {
-        let Some(sealer) = &mut self.sealer else { return Ok(None) };
-        let mut sealed = Chain::default();
-        sealer.seal(chain, &mut sealed)?;
-        Ok(Some(sealed))
-    }
-
-    /// Takes a piece from the front of a long chain, and returns its encrypted form.
-    pub(crate) fn seal_piece(&mut self, chain: &mut Chain) -> io::Result<Box<Chain>> {
-        let bytes = chain.len().min(PIECE_BYTES);
-        let mut sealed = Box::default();
-        if let Some(sealer) = &mut self.sealer {
-            sealer.seal_front(chain, bytes, &mut sealed)?;
+        Self {
+            socket: Box::new(socket),
+            sealer,
+            compressor: None,
+            is_compression_on: false,
+            compresses: false,
         }
+    }
+
+    pub(crate) fn set_compression(&mut self, is_on: bool) {
+        self.is_compression_on = is_on;
+        if is_on {
+            self.compressor.get_or_insert_default();
+        }
+    }
+
+    pub(crate) fn take_compressed_sizes(&mut self) -> Sizes {
+        self.compressor.as_deref_mut().map(Compressor::take_sizes).unwrap_or_default()
+    }
+
+    /// Decides how the next write is sealed.
+    pub(crate) fn begin_write(&mut self, chain: &Chain) {
+        self.compresses =
+            self.is_compression_on && self.compressor.as_mut().is_some_and(|it| it.wants(chain));
+    }
+
+    /// True if the chain of this write is too long for one call.
+    pub(crate) const fn is_too_long(&self, chain: &Chain) -> bool {
+        chain.len() > if self.compresses { compression::PIECE_BYTES } else { CALL_BYTES_MAX }
+    }
+
+    /// True if this write is compressed or encrypted.
+    pub(crate) const fn is_sealed(&self) -> bool {
+        self.compresses || self.sealer.is_some()
+    }
+
+    /// Returns the compressed or encrypted form of a chain that is not too long, which must then be sent.
+    pub(crate) fn seal(&mut self, chain: &Chain) -> io::Result<Option<Chain>> {
+        self.is_sealed().then(|| self.seal_front(chain, chain.len())).transpose()
+    }
+
+    /// Takes a piece from the front of a long chain, and returns its sealed form.
+    pub(crate) fn seal_piece(&mut self, chain: &mut Chain) -> io::Result<Box<Chain>> {
+        let bytes = chain.len().min(if self.compresses { compression::PIECE_BYTES } else { PIECE_BYTES });
+        let sealed = self.seal_front(chain, bytes)?;
         chain.advance(bytes);
+        Ok(Box::new(sealed))
+    }
+
+    fn seal_front(&mut self, chain: &Chain, bytes: usize) -> io::Result<Chain> {
+        let compressor = self.compressor.as_mut().filter(|_| self.compresses);
+        let frame =
+            compressor.map(|compressor| compressor.compress(chain, bytes)).transpose()?.map(Chain::from);
+        let mut sealed = Chain::default();
+        match (&mut self.sealer, frame) {
+            (Some(sealer), Some(frame)) => sealer.seal(&frame, &mut sealed)?,
+            (Some(sealer), None) => sealer.seal_front(chain, bytes, &mut sealed)?,
+            (None, frame) => sealed = frame.expect("the write is compressed or encrypted"),
+        }
         Ok(sealed)
     }
 

@@ -19,18 +19,35 @@ pub(super) fn set_retransmission_max(socket: BorrowedFd<'_>, time: Duration) -> 
     }
 }
 
-/// Returns `None` unless the kernel is retransmitting on this TCP socket after a timeout. Probes of a closed window do not count.
-pub(super) fn retransmitting(socket: BorrowedFd<'_>) -> Option<Retransmitting> {
-    let mut bytes = size_of::<libc::tcp_info>() as libc::socklen_t;
-    // SAFETY: `tcp_info` consists of integers, so zeros are a valid value. The kernel writes at most `bytes` bytes to it.
-    let info = unsafe {
-        let mut info: libc::tcp_info = std::mem::zeroed();
-        let value = (&raw mut info).cast();
-        libc::getsockopt(socket.as_raw_fd(), libc::IPPROTO_TCP, libc::TCP_INFO, value, &raw mut bytes);
-        info
-    };
-    (info.tcpi_retransmits > 0).then(|| Retransmitting {
-        unacknowledged_for: Duration::from_millis(info.tcpi_last_ack_recv.into()),
-        round_trip: Duration::from_micros(info.tcpi_rtt.into()),
-    })
+/// What the kernel says about a TCP connection. The fields that an old kernel lacks are 0.
+pub(crate) struct TcpInfo(libc::tcp_info);
+
+impl TcpInfo {
+    pub(super) fn of(socket: BorrowedFd<'_>) -> Self {
+        let mut bytes = size_of::<libc::tcp_info>() as libc::socklen_t;
+        // SAFETY: `tcp_info` consists of integers, so zeros are a valid value. The kernel writes at most `bytes` bytes to it.
+        unsafe {
+            let mut info: libc::tcp_info = std::mem::zeroed();
+            let value = (&raw mut info).cast();
+            libc::getsockopt(socket.as_raw_fd(), libc::IPPROTO_TCP, libc::TCP_INFO, value, &raw mut bytes);
+            Self(info)
+        }
+    }
+
+    pub(crate) fn round_trip(&self) -> Duration {
+        Duration::from_micros(self.0.tcpi_rtt.into())
+    }
+
+    /// Returns `None` unless the kernel is retransmitting after a timeout. Probes of a closed window do not count.
+    pub(crate) fn retransmitting(&self) -> Option<Retransmitting> {
+        let unacknowledged_for = Duration::from_millis(self.0.tcpi_last_ack_recv.into());
+        (self.0.tcpi_retransmits > 0)
+            .then(|| Retransmitting { unacknowledged_for, round_trip: self.round_trip() })
+    }
+
+    /// True if the path could have carried more than the send buffer has held, for a second and for a fifth of the busy time.
+    pub(crate) const fn is_limited_by_send_buffer(&self) -> bool {
+        let limited_us = self.0.tcpi_sndbuf_limited;
+        limited_us >= 1_000_000 && limited_us >= self.0.tcpi_busy_time / 5 && self.0.tcpi_min_rtt >= 1_000
+    }
 }

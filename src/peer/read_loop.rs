@@ -85,7 +85,11 @@ impl ReadLoop {
         self.peer.waits.recheck();
     }
 
-    /// Every 100 ms, for a link. Returns true if it has [stalled](Stall): dial a second connection, and call [`ReadLoop::end_trial`].
+    pub(super) fn is_retransmitting(&self) -> bool {
+        self.stall.borrow().is_retransmitting()
+    }
+
+    /// For a link. Returns true if it has [stalled](Stall): dial a second connection, and call [`ReadLoop::end_trial`].
     pub(super) fn begins_trial(&self, state: Option<Retransmitting>) -> bool {
         !self.peer.is_stopping() && self.stall.borrow_mut().poll_trial(clock::now(), state)
     }
@@ -175,6 +179,7 @@ impl ReadLoop {
             };
             self.wait_for_application(from).await?;
             if step == Step::More {
+                self.peer.transport.core.next_turn().await;
                 continue;
             }
             if self.peer.is_stopping() && !self.writer.is_closing() {

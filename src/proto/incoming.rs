@@ -113,6 +113,11 @@ impl IncomingBody {
         self.inbox.restore(block, count);
     }
 
+    /// The last read has brought so many bytes more than its size, by compression.
+    pub(super) fn handle_progress(&mut self, bytes: usize) {
+        self.stall.handle_bytes(bytes, self.read_at);
+    }
+
     /// The time until `now` does not count as the sender's delay, because the file was written too slowly.
     pub const fn handle_own_wait(&mut self, now: Instant) {
         self.read_at = now;

@@ -8,6 +8,8 @@ pub mod address_race;
 #[doc(hidden)]
 pub mod answers;
 pub mod codec;
+#[cfg_attr(not(feature = "io"), allow(dead_code, reason = "only the transport compresses"))]
+pub(crate) mod compression;
 #[doc(hidden)]
 pub mod connection;
 #[doc(hidden)]

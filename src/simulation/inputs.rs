@@ -2,13 +2,15 @@
 
 use std::sync::Arc;
 use std::task::Waker;
+use std::time::Instant;
 
-use super::Woken;
+use super::{Woken, now};
 use crate::config::Config;
 use crate::cores::Cores;
 use crate::inputs::intake::Intake;
 use crate::inputs::peers::Flusher;
 use crate::inputs::{Input, InputSender, Peers};
+use crate::proto::stream::policy::ROUND_MAX;
 use crate::requests::LinkReader;
 use crate::transport::Transport;
 
@@ -25,6 +27,7 @@ pub struct Inputs<T> {
     links: Vec<LinkReader>,
     /// A link may have more to read without an event.
     has_more: bool,
+    looked_at: Instant,
     engine: Arc<Woken>,
     /// The second task of [`Face::Task`].
     flusher: Arc<Woken>,
@@ -38,7 +41,15 @@ impl<T: Send + 'static> Inputs<T> {
         if face == Face::Task {
             intake.peers.flush_and_leave_to(Flusher::Task(Arc::clone(&flusher).into()));
         }
-        Self { intake, face, links: Vec::new(), has_more: false, engine: Arc::default(), flusher }
+        Self {
+            intake,
+            face,
+            links: Vec::new(),
+            has_more: false,
+            looked_at: now(),
+            engine: Arc::default(),
+            flusher,
+        }
     }
 
     pub fn peers(&self) -> Peers {
@@ -50,7 +61,8 @@ impl<T: Send + 'static> Inputs<T> {
     }
 
     pub fn try_receive(&mut self) -> Option<Input<T>> {
-        if !self.intake.has_ready() {
+        if !self.intake.has_ready() || now() >= self.looked_at + ROUND_MAX {
+            self.looked_at = now();
             self.intake.take_mail(|link| self.links.push(link));
             self.has_more = false;
             self.links.retain_mut(|link| {

@@ -84,12 +84,12 @@ impl QueueBudget {
         self.peers.fetch_sub(1, Ordering::Relaxed);
     }
 
-    /// Returns the limit on all bytes for a queue that has `queued` bytes. Half of the budget is divided among the peers, and a queue
+    /// Returns the limit on all bytes for a queue that has `queued` bytes. Three quarters of the budget are divided among the peers, and a queue
     /// that has more than one part leaves the parts of the others free. So peers that do not read cannot starve one that does.
     fn limit(&self, rank: Rank, queued: usize) -> usize {
         let share = rank.share(self.bytes_max);
         let peers = self.peers.load(Ordering::Relaxed).max(1);
-        let part = share / 2 / peers;
+        let part = share / 4 * 3 / peers;
         if queued < part || !Rule::PeersKeepPartOfBudget.holds() { share } else { share - part * (peers - 1) }
     }
 

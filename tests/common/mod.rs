@@ -322,3 +322,12 @@ pub fn resident_bytes() -> usize {
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).expect("its memory");
     line.trim().trim_end_matches(" kB").parse::<usize>().expect("a number") << 10
 }
+
+/// The bytes that this transport has sent to all peers with compression: before it, and after it.
+pub fn compressed_bytes(transport: &raftring::Transport) -> [u64; 2] {
+    let text = transport.metrics_text();
+    ["raftring_compression_input", "raftring_compression_output"].map(|name| {
+        let lines = text.lines().filter(|line| line.starts_with(name));
+        lines.filter_map(|line| line.rsplit(' ').next()?.parse::<u64>().ok()).sum()
+    })
+}

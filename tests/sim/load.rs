@@ -20,10 +20,10 @@ const SPACING: u64 = 1_021;
 /// A longer body consists of several payloads.
 const PAYLOAD_BYTES_MAX: usize = 1 << 20;
 
-/// Data in which a shifted slice never matches by chance.
+/// Data in which a shifted slice never matches by chance. The second half can be compressed.
 static FILLER: LazyLock<Bytes> = LazyLock::new(|| {
-    let words = (0..1_u64 << 18).map(|number| number.wrapping_mul(0x9e37_79b9_7f4a_7c15).to_le_bytes());
-    Vec::from_iter(words).concat().into()
+    let noise = (0..1_u64 << 18).map(|number| number.wrapping_mul(0x9e37_79b9_7f4a_7c15).to_le_bytes());
+    Vec::from_iter(noise.chain((0..1_u64 << 18).map(u64::to_le_bytes))).concat().into()
 });
 
 /// The messages that keep their order between two members.
@@ -67,9 +67,10 @@ pub(crate) fn make(
     irregular: f64,
 ) -> Message {
     let commit = number as u64 * SPACING;
+    let half = if number % 64 < 16 { 0 } else { FILLER.len() / 2 };
     let payload = |part: u64| {
         FILLER
-            .slice((number * 8_191 + part as usize * 131) % (1 << 19)..)
+            .slice(half + (number * 8_191 + part as usize * 131) % (1 << 19)..)
             .slice(..bytes.min(PAYLOAD_BYTES_MAX))
     };
     let (kind, [from, to]) = match topic {

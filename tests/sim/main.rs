@@ -109,6 +109,7 @@ fn members_meet_and_survive_every_kind_of_fault() {
     for what in COVERED.split(", ") {
         assert!(tally.get(what).is_some_and(|count| *count > 0), "no run has covered {what}");
     }
+    assert_eq!(tally["bytes that compression has saved"] > 0, cfg!(feature = "zstd"));
 }
 
 #[test]

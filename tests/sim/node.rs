@@ -12,7 +12,7 @@ use raftring::proto::peer_url::PeerUrls;
 use raftring::proto::picker::Picker;
 use raftring::proto::version::Versions;
 use raftring::simulation::{Inputs, Member};
-use raftring::{ClusterId, Config, Group, MemberId, StopHandle, StreamKind, Transport};
+use raftring::{ClusterId, Compression, Config, Group, MemberId, StopHandle, StreamKind, Transport};
 
 use crate::application::Application;
 use crate::chance::{elapsed, ms, random};
@@ -53,6 +53,9 @@ fn start_member(index: usize, plan: &Plan) -> (Member, Option<Engine>) {
     config.post_fallback = plan.post_fallback;
     config.lane_messages_max = plan.queue_messages_max.unwrap_or(config.lane_messages_max);
     config.frames.frame_bytes_max = FRAME_BYTES_MAX;
+    if plan.compresses[index] {
+        config.compression = Compression::All;
+    }
     config.observer = Arc::new(application);
     let mut engine = None;
     let member = Member::start(plan.queued_bytes_max, |cores| {
@@ -109,6 +112,16 @@ impl Node {
 
     pub(crate) fn transport(&self) -> &Transport {
         &self.host.member.transport
+    }
+
+    /// What compression has saved, by the member's metrics.
+    pub(crate) fn saved_bytes(&self) -> usize {
+        let text = self.transport().metrics().families(IDS[self.host.index]).to_text();
+        let sum = |name| -> usize {
+            let lines = text.lines().filter(|line| line.starts_with(name));
+            lines.filter_map(|line| line.rsplit(' ').next()?.parse::<usize>().ok()).sum()
+        };
+        sum("raftring_compression_input").saturating_sub(sum("raftring_compression_output"))
     }
 
     async fn listen(self: Rc<Self>) {

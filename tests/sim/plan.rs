@@ -21,6 +21,8 @@ pub(crate) struct Plan {
     pub(crate) keeps_streams: [bool; 3],
     /// The dials of this member's peers fail, as behind a NAT.
     pub(crate) undialled: Option<usize>,
+    /// For each member, true if it compresses its bulk links.
+    pub(crate) compresses: [bool; 3],
     pub(crate) post_fallback: bool,
     pub(crate) dialect: Dialect,
     pub(crate) queue_messages_max: Option<usize>,
@@ -66,14 +68,18 @@ impl Plan {
         let tiny = if delay_max > ms(1) { 16 << 10 } else { 1 << 10 };
         // A long run outlasts the timeouts, the longest pause between retries, and the limit on replacements.
         let is_long = is_storm || chance(0.2);
+        let keeps_streams = one_of(&[[false; 3], [false; 3], [true, false, false], [false, true, false]]);
         Self {
             has_third_member: chance(0.15),
             has_engines,
             faces: [(); 3]
                 .map(|()| one_of(&[None, Some(Face::Thread), Some(Face::Task)]).filter(|_| has_engines)),
             lacks_links,
-            keeps_streams: one_of(&[[false; 3], [false; 3], [true, false, false], [false, true, false]]),
-            undialled: one_of(&[None, None, Some(0), Some(1)]).filter(|_| has_engines),
+            keeps_streams,
+            undialled: one_of(&[None, None, Some(0), Some(1)])
+                .filter(|_| has_engines && keeps_streams == [false; 3]),
+            compresses: one_of(&[[false; 3], [true; 3], [true, false, true]])
+                .map(|it| it && cfg!(feature = "zstd")),
             post_fallback: chance(0.5),
             dialect: one_of(&Dialect::ALL),
             queue_messages_max: one_of(&[None, Some(16)]),

@@ -44,6 +44,9 @@ pub(crate) fn run(plan: Plan) {
     send_fresh_messages(&world);
     assert_eq!(world.connections(), Some(connections), "the connections last");
     check_responses(&world);
+    for node in &world.nodes {
+        count("bytes that compression has saved", node.saved_bytes());
+    }
     ledger(|ledger| ledger.check());
     let pools = Vec::from_iter(world.nodes.iter().map(|node| node.host.member.pool()));
     drop(world);

@@ -17,7 +17,7 @@ check() {
 }
 
 # What docs.rs shows, with raft-rs's default codec.
-documented_features=disk,prometheus,tls-ring,tracing,raftring-member/serde
+documented_features=disk,prometheus,tls-ring,tracing,zstd,raftring-member/serde
 checked_features=$documented_features,test-support,simulator,raftring-member-load/spread
 
 step_lints() {

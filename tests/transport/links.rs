@@ -263,9 +263,13 @@ fn a_client_gets_a_link_by_the_documented_bytes() {
         "{head}"
     );
     stream.write_all(&HELLO).expect("it is sent");
+    let features = if cfg!(feature = "zstd") { 9 } else { 1 };
     let mut hello = [0; 32];
     stream.read_exact(&mut hello).expect("a hello");
-    assert_eq!((&hello[..8], &hello[16..]), (&HELLO[..8], &[[1, 0, 0, 0, 0, 0, 0, 0]; 2].concat()[..]));
+    assert_eq!(
+        (&hello[..8], &hello[16..]),
+        (&HELLO[..8], &[1_u64, features].map(u64::to_le_bytes).concat()[..])
+    );
     wait_until("the link is up", || links(&pair.one, 3) == [true, false]);
 
     // An append with one entry, as the document draws it.

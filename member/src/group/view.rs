@@ -153,6 +153,14 @@ pub(crate) struct View {
 }
 
 impl View {
+    /// True if the member with this id has reported this zone.
+    pub(crate) fn is_in_zone(&self, id: u64, zone: &str) -> bool {
+        let (Some(member), Some(shards)) = (self.membership.members.get(&id), &self.shards) else {
+            return false;
+        };
+        shards.zones.iter().any(|(url, theirs)| *url == member.url && theirs == zone)
+    }
+
     /// Returns the view without the claims that have expired by `now`. A raft thread that hangs cannot withdraw them itself.
     pub(crate) fn at(mut self, now: Duration) -> Self {
         self.can_lose_voter &= !self.is_late(now);
@@ -208,4 +216,23 @@ pub(super) fn describe_peers(state: &RaftState) -> Vec<Peer> {
     let mut peers: Vec<_> = state.peers.others().filter(|_| state.is_leader()).map(describe).collect();
     peers.sort_by(|one, other| one.url.cmp(&other.url));
     peers
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wire::membership::MemberInfo;
+
+    #[test]
+    fn only_a_member_that_has_reported_the_same_zone_is_in_it() {
+        let url = |id: u64| format!("http://m{id}:1");
+        let mut membership = Membership::default();
+        for id in 1..=3 {
+            membership.members.insert(id, MemberInfo { url: url(id), ..MemberInfo::default() });
+        }
+        let zones = vec![(url(1), "north".to_owned()), (url(2), "south".to_owned())];
+        let shards = Some(Arc::new(ShardHealth { zones, ..ShardHealth::default() }));
+        let view = View { membership: Arc::new(membership), shards, ..View::default() };
+        assert_eq!([1, 2, 3, 4].map(|id| view.is_in_zone(id, "north")), [true, false, false, false]);
+    }
 }

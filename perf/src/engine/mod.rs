@@ -178,7 +178,8 @@ pub fn run(args: &EngineArgs) -> Result<()> {
         ensure!(
             name != args.program() || designs.contains(&args.design),
             "{flag} needs{}",
-            designs[designs.len() - 1].flags()
+            Vec::from_iter(designs.iter().map(|design| design.flags()).filter(|flags| !flags.is_empty()))
+                .join(", or")
         );
     }
     let sends_bytes = args.messages == Messages::Bytes;

@@ -10,6 +10,8 @@ pub(crate) struct Session {
     pub(crate) messages_before: u64,
     /// `None` unless this is a link with credits.
     pub(crate) credits: Option<Credits>,
+    /// This is a `msgapp` link whose peer accepts compression.
+    pub(crate) may_compress: bool,
     pub(crate) closing: Option<Closing>,
     /// After a stop, the connection is closed at this time even if its last write is incomplete.
     pub(crate) ends_by: Option<Instant>,

@@ -34,7 +34,11 @@ impl Stall {
         self.since = None;
     }
 
-    /// Call this every 100 ms. Returns true if a second connection must be dialled now.
+    pub const fn is_retransmitting(&self) -> bool {
+        self.since.is_some()
+    }
+
+    /// Call this every 100 ms while the kernel retransmits, and otherwise a few times a second. Returns true if a second connection must be dialled now.
     pub fn poll_trial(&mut self, now: Instant, state: Option<Retransmitting>) -> bool {
         let begins = self.has_stalled(now, state) && !self.has_trial && Rule::StalledLinkHasTrial.holds();
         self.has_trial |= begins;

@@ -16,7 +16,8 @@ pub use super::frame::Part;
 
 use std::time::Instant;
 
-use super::codec::link::{CREDITS, ENGINE, GROUPS, Hello};
+use super::codec::link::{CREDITS, DECOMPRESSES, ENGINE, GROUPS, Hello};
+use super::compression;
 use crate::id::MemberId;
 
 /// An option of `Connection`: offered by the client, confirmed by the server. etcd ignores it.
@@ -46,7 +47,7 @@ impl Negotiation {
         Self {
             chooses: local.0 < remote.0,
             start,
-            features: GROUPS,
+            features: if compression::IS_BUILT { GROUPS | DECOMPRESSES } else { GROUPS },
             links: 0,
             current: None,
             is_dialling: false,

@@ -164,7 +164,7 @@ fn both_members_use_the_same_connection() {
 }
 
 fn hello(start: u64, links: u64) -> Hello {
-    Hello { start, links, features: GROUPS }
+    Hello { start, links, features: if cfg!(feature = "zstd") { GROUPS | DECOMPRESSES } else { GROUPS } }
 }
 
 #[test]

@@ -11,6 +11,8 @@
 //! The length of the body is not declared, so the end of the body is the end of the database. A failed upload
 //! must therefore not end its body, and a receiver accepts only an explicit end.
 
+#[cfg_attr(not(feature = "io"), allow(dead_code, reason = "only the transport compresses"))]
+mod compressed;
 mod identity;
 mod limits;
 mod receive;
@@ -18,6 +20,8 @@ mod send;
 mod sink_failure;
 
 pub use super::limiter::NoSlot;
+#[cfg(feature = "io")]
+pub(crate) use compressed::SnapshotCompressor;
 pub use identity::{SnapshotIdentity, parse_offset};
 pub use limits::{RateLimit, Stall, answer_timeout};
 pub use receive::{SnapshotReceiver, SnapshotStep};

@@ -3,8 +3,12 @@
 
 use bytes::Bytes;
 
+use super::compressed::MARK;
 use super::{ENVELOPE_BYTES_MAX, PIECE_BYTES_MIN};
+use crate::buf::POSTED;
+use crate::proto::codec::link::{COMPRESSED, HEAD_BYTES, OPAQUE, parse_head};
 use crate::proto::codec::{FrameLimits, decode_bare_message};
+use crate::proto::compression::{self, BODY_BYTES_MAX, Decompressor, Unreadable};
 use crate::proto::handshake::Refusal;
 use crate::proto::http::body::BodyState;
 use crate::proto::incoming::{IncomingBody, UNEXPECTED_EOF};
@@ -19,6 +23,8 @@ pub struct SnapshotReceiver {
     has_message: bool,
     /// How much of the database may still arrive.
     bytes_left: u64,
+    /// `Some` if the snapshot is [compressed](super::compressed).
+    decompressor: Option<Box<Decompressor>>,
 }
 
 #[derive(Debug)]
@@ -34,7 +40,7 @@ pub enum SnapshotStep {
 impl SnapshotReceiver {
     /// A database larger than `bytes_max` is rejected.
     pub const fn new(body: IncomingBody, bytes_max: u64) -> Self {
-        Self { body, has_message: false, bytes_left: bytes_max }
+        Self { body, has_message: false, bytes_left: bytes_max, decompressor: None }
     }
 
     /// Returns the next part of the received data.
@@ -43,6 +49,9 @@ impl SnapshotReceiver {
     /// The body is invalid or exceeds the size limit, or there is no memory for it.
     pub fn poll(&mut self) -> Result<SnapshotStep, Refusal> {
         let state = self.body.advance();
+        if self.has_message && self.decompressor.is_some() {
+            return self.poll_frame(state);
+        }
         if self.has_message {
             return self.poll_database(state);
         }
@@ -57,7 +66,12 @@ impl SnapshotReceiver {
     /// The bytes of the message, when they are complete.
     fn poll_envelope(&mut self, state: Result<BodyState, String>) -> Result<Option<Bytes>, Refusal> {
         let held = self.body.payload().len();
-        let length = self.body.payload().first_chunk().map(|bytes| u64::from_be_bytes(*bytes));
+        let mut length = self.body.payload().first_chunk::<LENGTH_BYTES>().copied();
+        if let Some([first @ MARK, ..]) = length.as_mut().filter(|_| compression::IS_BUILT) {
+            *first = 0;
+            self.decompressor.get_or_insert_with(|| Box::new(Decompressor::new(&POSTED)));
+        }
+        let length = length.map(u64::from_be_bytes);
         if length.is_some_and(|length| length > ENVELOPE_BYTES_MAX as u64) {
             return Err(Refusal::SnapshotMessage("rafthttp: error limit exceeded".to_owned()));
         }
@@ -86,6 +100,40 @@ impl SnapshotReceiver {
             BodyState::Open => self.body.make_room(PIECE_BYTES_MIN).map(|()| SnapshotStep::NeedsMore),
             BodyState::Ended => Ok(SnapshotStep::End),
         }
+    }
+
+    /// Like [`SnapshotReceiver::poll_database`], for a compressed snapshot.
+    fn poll_frame(&mut self, state: Result<BodyState, String>) -> Result<SnapshotStep, Refusal> {
+        let invalid = || Refusal::SnapshotSave("a compressed frame is invalid".to_owned());
+        let held = self.body.payload().len();
+        let (size, kind, _) = parse_head(self.body.payload()).unwrap_or((0, OPAQUE, 0));
+        if size > BODY_BYTES_MAX {
+            return Err(invalid());
+        }
+        if held < HEAD_BYTES + size {
+            return match state.map_err(Refusal::SnapshotSave)? {
+                BodyState::Open => self.body.make_room(HEAD_BYTES + size).map(|()| SnapshotStep::NeedsMore),
+                BodyState::Ended if held == 0 => Ok(SnapshotStep::End),
+                BodyState::Ended => Err(Refusal::SnapshotSave(UNEXPECTED_EOF.into())),
+            };
+        }
+        let body = self.body.take(HEAD_BYTES + size).slice(HEAD_BYTES..);
+        let piece = match (kind, &mut self.decompressor) {
+            (OPAQUE, _) => body,
+            (COMPRESSED, Some(decompressor)) => {
+                decompressor.decompress(&body).map_err(|error| match error {
+                    Unreadable::Invalid => invalid(),
+                    Unreadable::NoRoom => Refusal::Busy,
+                })?
+            }
+            _ => return Err(invalid()),
+        };
+        if piece.is_empty() {
+            return Err(invalid());
+        }
+        self.body.handle_progress(piece.len().saturating_sub(size));
+        self.bytes_left = self.bytes_left.checked_sub(piece.len() as u64).ok_or(Refusal::SnapshotTooLarge)?;
+        Ok(SnapshotStep::Piece(piece))
     }
 }
 

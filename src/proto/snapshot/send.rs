@@ -48,11 +48,16 @@ impl SnapshotSender {
 
     /// The next bytes of the source, as a chunk. `piece` must not be empty.
     pub fn put(&mut self, piece: Bytes) -> Result<Chain, SizeMismatch> {
-        self.read += piece.len() as u64;
+        self.put_as(piece.len(), piece)
+    }
+
+    /// Like [`SnapshotSender::put`], for so many bytes of the source in another form.
+    pub(crate) fn put_as(&mut self, bytes: usize, wire: Bytes) -> Result<Chain, SizeMismatch> {
+        self.read += bytes as u64;
         if self.read > self.size {
             return Err(SizeMismatch::Longer { declared: self.size });
         }
-        Ok(chain(chunk(piece)))
+        Ok(chain(chunk(wire)))
     }
 
     /// Ends the body after the source has ended.

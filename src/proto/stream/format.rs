@@ -8,6 +8,7 @@ use super::outbox::{BodyFraming, Outbox};
 use super::writer::StreamWriterConfig;
 use crate::proto::codec::link::{LinkDecoded, LinkDecoder, LinkEncoder};
 use crate::proto::codec::{Batch, DecodeError, Decoder, EncodedRun, Encoder};
+use crate::proto::compression;
 use crate::proto::frame::FrameRef;
 use crate::raftpb::Message;
 
@@ -104,6 +105,15 @@ impl FrameDecoder {
         match self {
             Self::Etcd(decoder) => decoder.ends_cleanly(rest),
             Self::Link(_) => false,
+        }
+    }
+
+    /// The body of a compressed frame, which precedes all further frames.
+    #[inline]
+    pub(super) const fn compressed(&self) -> Option<&Bytes> {
+        match self {
+            Self::Link(decoder) if compression::IS_BUILT => decoder.compressed.as_ref(),
+            _ => None,
         }
     }
 

@@ -9,15 +9,15 @@
 //!
 //! | | sender | rule | result | gain |
 //! |---|---|---|---|---|
-//! | 1 | any | the run is not over, but has [`PART_BYTES`] | here | 11 % in `push --entry-size 1024 --entries-per-message 64 --window 128` |
-//! | 2 | any | more than [`FLUSH_BYTES`] wait | here | 10 % in `push` |
-//! | 3 | an engine that reads its links | | when its input has drained, or here after [`ROUND_MAX`] | GAIN in `engine` |
-//! | 4 | the peer's core | this is the first batch of its turn | here | 22 % in `rtt` |
-//! | 5 | the peer's core | any other batch | by the core | 2.7 times in `push` |
-//! | 6 | a thread | it encodes appends without a pause | later, or here at [`GATHERED_BYTES`] | 1.8 times in `push --host thread` |
-//! | | | if the thread has paused while appends waited, rule 6 is off for its next 16 to 8,192 batches | | 2.2 times in `push --host thread --window 256` |
-//! | 7 | a thread | its writes would take more than half of its time | by the core | a p50 of 0.75 in `load --host thread --followers 15 --rate 10k` |
-//! | 8 | a thread | it competes for its CPU, and its single messages [share writes](super::sharing) | by the core | 1.6 times in `engine --clients 64` |
+//! | 1 | any | the run is not over, but has [`PART_BYTES`] | here | a p50 of 0.83 in `push --entry-size 1024 --entries-per-message 64 --window 128` |
+//! | 2 | any | more than [`FLUSH_BYTES`] wait | here | 6 % in `push`. It is rafthttp's half-buffer threshold, and bounds the delay of rule 3 |
+//! | 3 | an engine that reads its links | | when its input has drained, or here after [`ROUND_MAX`] | 1.6 times in `engine --design thread` |
+//! | 4 | the peer's core | this is the first batch of its turn | here | 25 % in `rtt` |
+//! | 5 | the peer's core | any other batch | by the core | 2.0 times in `push` |
+//! | 6 | a thread | it encodes appends without a pause | later, or here at [`GATHERED_BYTES`] | 1.7 times in `push --host thread` |
+//! | | | if the thread has paused while appends waited, rule 6 is off for its next 16 to 8,192 batches | | 2.1 times in `push --host thread --window 256` |
+//! | 7 | a thread | its writes would take more than half of its time | by the core | a p50 of 0.80 in `load --host thread --followers 15 --rate 10k` |
+//! | 8 | a thread | it competes for its CPU, and its single messages [share writes](super::sharing) | by the core | 35 % in `engine --clients 64` |
 //! | 9 | a thread | any other batch | here | |
 //!
 //! The core has two ways to write, between which [`Way::of`] chooses. A backlog that its own tasks feed also gets
@@ -76,7 +76,8 @@ const FILLED_MIN: u32 = 64;
 /// A backlog catches up with at most this many direct writes before its next write by the ring.
 ///
 /// Streams without a backlog write their batches inside `send`, which may run several times for each write of the ring. With the
-/// ring alone a backlog would get a fraction of their rate, and never shrink.
+/// ring alone a backlog would get a fraction of their rate, and never shrink. In `push --followers 16 --window 4000` the
+/// p99 would be four times as long.
 pub(crate) const CATCH_UP_WRITES_MAX: usize = 8;
 
 /// An engine that always has input still writes its streams and reads its links this often.

@@ -20,10 +20,11 @@ use super::{Arrival, Receiver, Recipient, Signals};
 use crate::id::MemberId;
 use crate::net::stream_socket::ReceiveNow;
 use crate::net::tls::Opener;
-use crate::proto::codec::Batch;
+use crate::proto::codec::{Batch, StreamKind};
 use crate::proto::frame::{Frame, Rpc};
 use crate::proto::link::credit::GRANT_MIN;
 use crate::proto::stream::{ReadError, Step, StreamReader};
+use crate::raftpb::Priority;
 use crate::requests::{LinkReader, ReadLink, TakesInput};
 use crate::rules::Rule;
 use crate::runtime::clock;
@@ -104,6 +105,7 @@ impl Slot {
         socket: impl ReceiveNow + 'static,
         reading: Reading,
     ) -> Arc<Self> {
+        let kind = reading.receiver.kind;
         let slot = Arc::new(Self {
             transport: Arc::clone(transport),
             reading: Mutex::new(Some(Box::new(reading))),
@@ -120,9 +122,10 @@ impl Slot {
             socket,
             slot: Arc::clone(&slot),
             peer,
+            kind,
             batch,
             told: Signals::default(),
-            has_begun: false,
+            is_decoded: false,
         };
         if let Some(runtime) = &transport.config.link_runtime {
             runtime.spawn(LinkReader::new(lease));
@@ -228,11 +231,12 @@ struct Lease<S> {
     socket: S,
     slot: Arc<Slot>,
     peer: Arc<PeerShared>,
+    kind: StreamKind,
     batch: Batch,
     /// The last signals of which the core was told.
     told: Signals,
-    /// The bytes that the core had already received were decoded.
-    has_begun: bool,
+    /// All bytes that were received are decoded.
+    is_decoded: bool,
 }
 
 /// The recipient on the thread.
@@ -302,12 +306,12 @@ impl<S: ReceiveNow> Lease<S> {
         Reading { receiver, opener }: &mut Reading,
         application: &mut dyn TakesInput,
     ) -> Result<bool, Option<ReadError>> {
-        let Self { socket, slot, peer, batch, told, has_begun } = self;
+        let Self { socket, slot, peer, batch, told, is_decoded, .. } = self;
         let mut taker = Taker { slot, peer, told, application, must_return: false };
         if !taker.may_read() {
             return Err(None);
         }
-        let read = if mem::replace(has_begun, true) {
+        let read = if mem::replace(is_decoded, true) {
             read_once(socket, &mut receiver.decoder, opener.as_deref_mut())?
         } else {
             Some((clock::now(), true))
@@ -318,7 +322,11 @@ impl<S: ReceiveNow> Lease<S> {
         if taker.must_return {
             return Err(None);
         }
-        debug_assert_eq!(step, Step::Done, "the thread takes all that it has read");
+        if step == Step::More {
+            // Compressed frames have brought enough for one call.
+            *is_decoded = false;
+            return Ok(true);
+        }
         if !has_more {
             receiver.decoder.handle_timeout(now)?;
         }
@@ -338,6 +346,10 @@ impl Drop for EndOnPanic<'_> {
 impl<S: ReceiveNow> ReadLink for Lease<S> {
     fn peer(&self) -> MemberId {
         self.peer.id
+    }
+
+    fn priority(&self) -> Priority {
+        self.kind.into()
     }
 
     fn read(&mut self, application: &mut dyn TakesInput) -> io::Result<bool> {

@@ -128,7 +128,9 @@ impl Receiver {
             }
             recipient.take_signals(self.signals(batch));
             let arrival = self.screen(read_at, batch, received);
-            let goes_on = recipient.deliver(arrival, batch) && step == Ok(Step::More);
+            let goes_on = recipient.deliver(arrival, batch)
+                && step == Ok(Step::More)
+                && !self.decoder.take_turn_is_over();
             debug_assert!(batch.frames.is_empty(), "the recipient takes all frames");
             if !goes_on {
                 batch.recycle();

@@ -4,8 +4,9 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::metrics::{FlushCounts, Follower, Metrics, PeerMetrics, Stage, Stages};
+use crate::metrics::{Compressed, FlushCounts, Follower, Metrics, PeerMetrics, Stage, Stages};
 use crate::proto::codec::StreamKind;
+use crate::proto::compression::Sizes;
 use crate::proto::stats::FollowerStats;
 use crate::proto::stream::Flushed;
 use crate::raftpb::MessageClass;
@@ -15,6 +16,7 @@ use crate::runtime::clock;
 pub(crate) struct Meters {
     pub(crate) transport: Arc<Metrics>,
     pub(crate) peer: Arc<PeerMetrics>,
+    pub(crate) compressed: Arc<Compressed>,
     pub(crate) follower: Arc<Follower>,
     pub(crate) stages: Arc<Stages>,
 }
@@ -83,6 +85,10 @@ impl Meter {
         }
         self.sent.appends += appends;
         self.sent.append_bytes += flushed.append_bytes;
+    }
+
+    pub(super) fn compressed(&self, sizes: Sizes) {
+        self.meters.compressed.add(sizes);
     }
 
     pub(super) fn detach(&mut self) {

@@ -2,15 +2,19 @@
 //! property is violated.
 #![allow(dead_code, unreachable_pub, reason = "each target uses only some of it")]
 
+use std::time::{Duration, Instant};
+
 use bytes::Bytes;
 use prost::Message as _;
 
 use raftring::MemberId;
+use raftring::buf::Pool;
 use raftring::proto::codec::link::{LinkDecoded, LinkDecoder, LinkEncoder};
 use raftring::proto::codec::{
     Batch, DecodeError, Decoded, Decoder, Dialect, FrameLimits, StreamKind, VecSink, decode_bare_message,
     encode_bare_message, screen,
 };
+use raftring::proto::stream::{ReadError, StreamReader, StreamReaderConfig};
 use raftring::raftpb::Message;
 
 /// Small enough for a fuzzer to reach them.
@@ -114,6 +118,39 @@ pub fn link(bytes: &[u8]) {
     let (messages, _, error) = run_link(REMOTE, &once, once.len().max(1), FrameLimits::default());
     assert_eq!((messages.len(), error), (whole.0.len(), None));
     assert_eq!(encode_link(&messages), once);
+}
+
+/// Checks a `msgapp` link that accepts compression: the same bytes give the same messages in reads of any size.
+pub fn compressed(bytes: &[u8]) {
+    let whole = read_link(bytes, usize::MAX);
+    for step in [1, 7] {
+        assert_eq!(read_link(bytes, step).0, whole.0, "fed by {step}");
+    }
+}
+
+/// Returns the messages up to the first error.
+pub fn read_link(mut bytes: &[u8], step: usize) -> (Vec<Message>, Option<ReadError>) {
+    let config = StreamReaderConfig {
+        kind: StreamKind::Msgapp,
+        local: MemberId(1),
+        remote: REMOTE,
+        limits: LIMITS,
+        dialect: Dialect::default(),
+        read_timeout: Duration::from_secs(5),
+    };
+    let now = Instant::now();
+    let mut reader = StreamReader::for_link(&config, &[], Pool::new(), now);
+    let mut messages = Vec::new();
+    while !bytes.is_empty() {
+        let (mut block, room) = reader.lend();
+        let (read, rest) = bytes.split_at(step.min(room.len()).min(bytes.len()));
+        block[room.start..][..read.len()].copy_from_slice(read);
+        bytes = rest;
+        if let Err(error) = reader.handle_read(now, block, read.len(), &mut messages) {
+            return (messages, Some(error));
+        }
+    }
+    (messages, None)
 }
 
 fn encode_link(messages: &[Message]) -> Vec<u8> {

@@ -68,3 +68,25 @@ proptest! {
         checks::link(&[&head[..], &body, &rest].concat());
     }
 }
+
+/// The fuzz corpus has two compressed frames with three messages of an engine each. The second frame refers to the first.
+#[cfg(feature = "zstd")]
+#[test]
+fn compressed_frames_arrive_and_no_flipped_bit_panics() {
+    let frames = include_bytes!("../../fuzz/corpus/compressed/two_pieces");
+    let (messages, error) = checks::read_link(frames, 1);
+    assert_eq!((messages.len(), error), (6, None));
+    for bit in 0..8 * frames.len() {
+        let mut damaged = *frames;
+        damaged[bit / 8] ^= 1 << (bit % 8);
+        checks::compressed(&damaged);
+    }
+}
+
+#[cfg(feature = "zstd")]
+#[test]
+fn a_heartbeat_cannot_interrupt_a_compressed_message() {
+    let frames = include_bytes!("../../fuzz/corpus/compressed/interrupted");
+    let (messages, error) = checks::read_link(frames, 1);
+    assert!(messages.is_empty() && matches!(error, Some(raftring::proto::stream::ReadError::Frame(_))));
+}

@@ -346,9 +346,12 @@ fn clean_ends(kind: StreamKind, bytes: &[u8]) -> Vec<usize> {
 /// Runs the fuzz corpus as an ordinary test.
 #[test]
 fn the_fuzz_corpus_passes() {
-    for (target, harness) in
-        [("message", checks::message as fn(&[u8])), ("msgappv2", checks::msgappv2), ("link", checks::link)]
-    {
+    for (target, harness) in [
+        ("message", checks::message as fn(&[u8])),
+        ("msgappv2", checks::msgappv2),
+        ("link", checks::link),
+        ("compressed", checks::compressed),
+    ] {
         let folder = format!("{}/tests/fuzz/corpus/{target}", env!("CARGO_MANIFEST_DIR"));
         let files: Vec<_> = std::fs::read_dir(folder).expect("a corpus").collect();
         assert!(!files.is_empty(), "the corpus of {target} is empty");

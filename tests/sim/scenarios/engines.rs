@@ -88,6 +88,26 @@ pub(super) fn an_engine_that_blocks_for_a_minute_delays_only_its_own_input() {
 }
 
 #[test]
+fn an_urgent_message_and_a_local_input_overtake_a_backlog_of_bulk_messages() {
+    let world = start();
+    let urgent = Topic::Bytes(Priority::Urgent);
+    block(Some(1));
+    world.send(0, &[1], BULK, 10_000, 0);
+    world.run_for(ms(400));
+    block(None);
+    while delivered(BULK) == 0 {
+        world.run_for(us(100));
+    }
+    world.send(0, &[1], urgent, 1, 0);
+    engine(&world, 1).post(|_| assert!(delivered(BULK) < 1_000));
+    while delivered(urgent) == 0 {
+        world.run_for(us(100));
+    }
+    assert!(delivered(BULK) < 1_000);
+    settle(&world);
+}
+
+#[test]
 fn room_follows_a_full_queue_without_waiting_for_a_tick() {
     let world = start();
     written(&world, StreamKind::Msgapp).inject(Fault::Pause(ms(10)));

@@ -1,6 +1,8 @@
 //! Short runs on a perfect network, whose results are exact. Member 0 sends to member 1.
 
 mod admission;
+#[cfg(feature = "zstd")]
+mod compression;
 mod connections;
 mod contract;
 mod delivery;

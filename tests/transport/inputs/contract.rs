@@ -90,3 +90,21 @@ fn a_message_that_is_encrypted_in_pieces_arrives_whole_between_its_neighbours() 
         assert!(two.message() == message);
     }
 }
+
+/// One read then holds far more than one call may expand.
+#[cfg(all(feature = "rustls", feature = "zstd"))]
+#[test]
+fn compressed_messages_of_any_size_arrive_whole_with_tls() {
+    let [one, mut two] = super::thread::pair_with("https", |config| {
+        crate::common::tls::secure(config);
+        config.compression = raftring::Compression::All;
+    });
+    for (number, size) in (0..).zip([8, 1_000, 70_000, 20 << 20, 1_000]) {
+        one.peers.try_send(2, Priority::Bulk, numbered(number, size)).expect("there is room");
+        one.peers.flush();
+        assert!(two.message() == numbered(number, size));
+    }
+    let bytes = || crate::common::compressed_bytes(one.peers.transport());
+    raftring_testkit::wait_until("a tick counts the bytes", || bytes()[0] > 20 << 20);
+    assert!(bytes()[1] < 100_000);
+}

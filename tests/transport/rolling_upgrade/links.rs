@@ -8,15 +8,15 @@ use std::sync::{Arc, mpsc};
 use bytes::Bytes;
 use raftring::raftpb::{Message, MessageType, Snapshot, SnapshotMetadata};
 use raftring::{
-    Cores, CoresConfig, FileSource, Group, MemberId, Priority, Responder, SendError, SnapshotFolder,
-    StopOnDrop, StreamKind, Transport,
+    Compression, Cores, CoresConfig, FileSource, Group, MemberId, Priority, Responder, SendError,
+    SnapshotFolder, StopOnDrop, StreamKind, Transport,
 };
 use raftring_testkit::release::{self, V0_6};
 use raftring_testkit::{PATIENCE, ProcessCluster, own_host, wait_until};
 
 use super::echo::{self, GROUP, Receiver, reversed};
 use super::engine;
-use crate::common::{app, normalised};
+use crate::common::{app, compressed_bytes, normalised};
 
 /// Today's transport, which checks what an [`echo`] sends back.
 struct Checker {
@@ -38,6 +38,8 @@ impl Checker {
         let (raft, messages) = receiver();
         let (replica, group_messages) = receiver();
         let mut config = echo::config(id);
+        // A release gets no compression, and its successor does.
+        config.compression = if cfg!(feature = "zstd") { Compression::All } else { Compression::Off };
         config.requests = Some(Arc::new(|_: MemberId, body: Bytes, responder: Responder| {
             responder.respond([&body[..], b"!"].concat());
         }));
@@ -183,6 +185,7 @@ fn upgrade_from(commit: &str) {
         let checker = Checker::start(id, peer, &cluster.path("checker"));
         launch_peer(&mut cluster, &program, &checker.transport, peer);
         checker.exchange(10);
+        assert_eq!(compressed_bytes(&checker.transport), [0, 0]);
 
         cluster.kill(0);
         wait_until("the links are lost", || {
@@ -192,5 +195,7 @@ fn upgrade_from(commit: &str) {
             echo::start(peer, id, &url_of(&checker.transport), &cluster.directory(0)).expect("it starts");
         checker.transport.update_peer(peer, [url_of(&upgraded)]).expect("a valid URL");
         checker.exchange(20);
+        let [before, after] = compressed_bytes(&checker.transport);
+        assert_eq!(after < before, cfg!(feature = "zstd"));
     }
 }

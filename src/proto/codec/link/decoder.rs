@@ -3,14 +3,15 @@
 use bytes::Bytes;
 
 use super::{
-    APPEND, APPEND_BYTES, CREDIT, CREDIT_BYTES, ECHO, END, ENTRY_BYTES, GREETING_BYTES_MAX, GROUP_BYTES,
-    HAS_DATA, HEAD_BYTES, HEARTBEAT, IS_BULK, MESSAGE, OPAQUE, RUN, RUN_BYTES, RUN_MESSAGE_BYTES, SKIPPED,
-    integers, size_at,
+    APPEND, APPEND_BYTES, COMPRESSED, CREDIT, CREDIT_BYTES, ECHO, END, ENTRY_BYTES, GREETING_BYTES_MAX,
+    GROUP_BYTES, HAS_DATA, HEAD_BYTES, HEARTBEAT, IS_BULK, MESSAGE, OPAQUE, RUN, RUN_BYTES,
+    RUN_MESSAGE_BYTES, SKIPPED, integers, size_at,
 };
 use crate::id::{GroupId, MemberId};
 use crate::proto::codec::append::AppendHead;
 use crate::proto::codec::stream::Decoding;
 use crate::proto::codec::{Batch, DecodeError, Decoded, FrameLimits, StreamKind};
+use crate::proto::compression::BODY_BYTES_MAX;
 use crate::proto::frame::Frame;
 use crate::raftpb::Entry;
 
@@ -29,6 +30,9 @@ pub struct LinkDecoder {
     pub(super) inside: Inside,
     /// The limit in the last credit frame.
     pub(crate) credit: u64,
+    pub(crate) accepts_compressed: bool,
+    /// The body of a compressed frame. Nothing more is decoded until the caller has taken it.
+    pub(crate) compressed: Option<Bytes>,
 }
 
 /// The partly decoded frame, with its remaining bytes.
@@ -65,7 +69,15 @@ pub struct LinkDecoded {
 impl LinkDecoder {
     /// For a link on which `remote` sends to `local`.
     pub const fn new(local: MemberId, remote: MemberId, limits: FrameLimits) -> Self {
-        Self { local, remote, limits, inside: Inside::None, credit: 0 }
+        Self {
+            local,
+            remote,
+            limits,
+            inside: Inside::None,
+            credit: 0,
+            accepts_compressed: false,
+            compressed: None,
+        }
     }
 
     /// As [`Decoder::decode_to`](crate::proto::codec::Decoder::decode_to).
@@ -75,7 +87,7 @@ impl LinkDecoder {
     pub fn decode(&mut self, bytes: &Bytes, out: &mut Batch) -> Result<LinkDecoded, DecodeError> {
         let mut step = Decoding::new(bytes, out);
         let mut result = LinkDecoded::default();
-        while result.end.is_none() {
+        while result.end.is_none() && self.compressed.is_none() {
             let front = step.front();
             let unit = self.next_unit(front)?;
             if unit > front.len() {
@@ -133,6 +145,7 @@ impl LinkDecoder {
             MESSAGE => size.max(GROUP_BYTES),
             OPAQUE | HEARTBEAT | ECHO => size,
             CREDIT if size == CREDIT_BYTES => size,
+            COMPRESSED if self.accepts_compressed && size <= BODY_BYTES_MAX => size,
             END if size <= GREETING_BYTES_MAX => size,
             SKIPPED.. => 0,
             _ => usize::MAX,
@@ -188,6 +201,7 @@ impl LinkDecoder {
             }
             HEARTBEAT => step.count_link_heartbeat(unit),
             CREDIT => [self.credit] = integers(body),
+            COMPRESSED => self.compressed = Some(step.bytes.slice(start + HEAD_BYTES..start + unit)),
             ECHO => result.echo = Some(flags),
             END => result.end = Some(String::from_utf8_lossy(body).into_owned()),
             _ => self.skip(left),
@@ -268,7 +282,7 @@ impl LinkDecoder {
 }
 
 /// The size, type and flags of a frame.
-fn parse_head(front: &[u8]) -> Option<(usize, u8, u8)> {
+pub(crate) fn parse_head(front: &[u8]) -> Option<(usize, u8, u8)> {
     let [size @ .., kind, flags, _, _] = front.first_chunk::<HEAD_BYTES>()?;
     Some((u32::from_le_bytes(*size) as usize, *kind, *flags))
 }

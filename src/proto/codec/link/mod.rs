@@ -9,12 +9,13 @@ mod decoder;
 mod encoder;
 mod greeting;
 
+pub(crate) use decoder::parse_head;
 pub use decoder::{LinkDecoded, LinkDecoder};
 pub use encoder::{EncodedRun, LinkEncoder};
 pub use greeting::{Greeting, Hello, parse_greeting, write_end};
 
 /// The beginning of every frame.
-const HEAD_BYTES: usize = 8;
+pub(crate) const HEAD_BYTES: usize = 8;
 
 /// The number of the raft group, in front of every message.
 const GROUP_BYTES: usize = 8;
@@ -37,8 +38,9 @@ const MESSAGE: u8 = 3;
 const HEARTBEAT: u8 = 4;
 const ECHO: u8 = 5;
 const END: u8 = 6;
-const OPAQUE: u8 = 7;
+pub(crate) const OPAQUE: u8 = 7;
 const CREDIT: u8 = 8;
+pub(crate) const COMPRESSED: u8 = 9;
 
 /// The body of a credit frame.
 const CREDIT_BYTES: usize = 8;
@@ -55,6 +57,9 @@ pub const ENGINE: u64 = 2;
 /// A feature bit of a hello: the sender is an engine that grants and obeys credits on the `message` link.
 pub const CREDITS: u64 = 4;
 
+/// A feature bit of a hello: the sender accepts compressed frames on the `msgapp` link, and compressed snapshots.
+pub const DECOMPRESSES: u64 = 8;
+
 /// A flag of an opaque frame: the message has the priority of bulk data.
 const IS_BULK: u8 = 1;
 
@@ -62,7 +67,7 @@ const IS_BULK: u8 = 1;
 const HAS_DATA: u8 = 1;
 
 /// The head of a frame. A size that does not fit is larger than every receiver allows.
-fn frame_head(kind: u8, flags: u8, size: usize) -> [u8; HEAD_BYTES] {
+pub(crate) fn frame_head(kind: u8, flags: u8, size: usize) -> [u8; HEAD_BYTES] {
     let [a, b, c, d] = u32::try_from(size).unwrap_or(u32::MAX).to_le_bytes();
     [a, b, c, d, kind, flags, 0, 0]
 }

@@ -1,0 +1,23 @@
+//! To which members a member compresses.
+
+/// To which members a member compresses its entries and snapshots. It needs the feature `zstd` at both ends.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+#[non_exhaustive]
+pub enum Compression {
+    /// To none. With the feature, the member still accepts what the others compress.
+    #[default]
+    Off,
+    /// To all members, except those that are known to be in this member's [zone](crate::Config::zone).
+    BetweenZones,
+    /// To all members.
+    All,
+}
+
+impl Compression {
+    const NAMES: [(&str, Self); 3] = [("off", Self::Off), ("zones", Self::BetweenZones), ("all", Self::All)];
+
+    /// Reads the value of `RAFTRING_COMPRESSION`.
+    pub(crate) fn named(text: &str) -> Option<Self> {
+        Self::NAMES.into_iter().find(|(name, _)| name.eq_ignore_ascii_case(text)).map(|(_, it)| it)
+    }
+}

@@ -1,0 +1,193 @@
+//! Compresses the bytes of one connection with their history. See `docs/transport/link.md`, "Compression".
+//!
+//! ```text
+//!   a write --> Compressor::wants? -- no --> as it is
+//!                      '------------ yes --> pieces of 64 KiB --> one `compressed` frame each --> Decompressor
+//! ```
+//!
+//! All pieces of a connection continue one zstd stream, which ends with the connection. So a loss never leaves the two ends with
+//! different histories.
+
+#[cfg(feature = "zstd")]
+mod zstd;
+#[cfg(not(feature = "zstd"))]
+#[path = "no_zstd.rs"]
+mod zstd;
+
+use std::{fmt, io};
+
+use bytes::Bytes;
+
+use crate::buf::{Budget, Chain, NoRoom, Share};
+use crate::proto::codec::link::{COMPRESSED, HEAD_BYTES, frame_head};
+
+pub(crate) const IS_BUILT: bool = cfg!(feature = "zstd");
+
+/// The most that one frame holds before compression. It takes less than a millisecond.
+pub(crate) const PIECE_BYTES: usize = 64 << 10;
+
+/// The largest body of a frame. zstd adds a few bytes to data that do not shrink.
+pub(crate) const BODY_BYTES_MAX: usize = PIECE_BYTES + 512;
+
+/// The history has 256 KiB. A peer's larger window is refused before it takes memory.
+#[cfg(feature = "zstd")]
+const WINDOW_LOG: u32 = 18;
+
+/// The most that a [`Decompressor`] holds: the window, zstd's tables and blocks, and one piece.
+const DECOMPRESSOR_BYTES: usize = 1 << 20;
+
+/// A shorter write, such as an ack, would gain less than the frame's head costs.
+const WRITE_BYTES_MIN: usize = 128;
+
+/// The gain is judged after this many bytes.
+const JUDGED_BYTES: usize = 32 << 10;
+
+/// After a poor gain so many bytes are sent as they are, and twice as many after each further one.
+const SKIPPED_BYTES_MIN: usize = 128 << 10;
+const SKIPPED_BYTES_MAX: usize = 16 << 20;
+
+/// Bytes before and after compression, including those that were sent as they are.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub(crate) struct Sizes {
+    pub(crate) before: usize,
+    pub(crate) after: usize,
+}
+
+impl Sizes {
+    const fn add(&mut self, before: usize, after: usize) {
+        self.before += before;
+        self.after += after;
+    }
+
+    /// True if compression has saved an eighth.
+    const fn has_gained(self) -> bool {
+        self.after <= self.before - self.before / 8
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct Compressor {
+    /// Made for the first piece, so a connection that carries only acks takes no memory.
+    encoder: Option<zstd::Encoder>,
+    unjudged: Sizes,
+    /// The bytes that are still to be sent as they are, and how many that were last time.
+    skips: usize,
+    skipped: usize,
+    uncounted: Sizes,
+}
+
+impl Compressor {
+    /// Decides about a whole write. If this returns true, pass all of it to [`Compressor::compress`].
+    pub(crate) fn wants(&mut self, write: &Chain) -> bool {
+        let bytes = write.len();
+        if self.skips == 0 && bytes > PIECE_BYTES && !sample(write).has_gained() {
+            self.skip();
+        }
+        let wants = self.skips == 0 && bytes >= WRITE_BYTES_MIN;
+        if !wants {
+            self.skips = self.skips.saturating_sub(bytes);
+            self.uncounted.add(bytes, bytes);
+        }
+        wants
+    }
+
+    fn skip(&mut self) {
+        self.skipped = (2 * self.skipped).clamp(SKIPPED_BYTES_MIN, SKIPPED_BYTES_MAX);
+        self.skips = self.skipped;
+    }
+
+    /// Returns the frame for the first `bytes` of the chain.
+    pub(crate) fn compress(&mut self, chain: &Chain, bytes: usize) -> io::Result<Bytes> {
+        assert!(bytes <= PIECE_BYTES, "the receiver would refuse a longer piece");
+        let encoder = match &mut self.encoder {
+            Some(encoder) => encoder,
+            none => none.insert(zstd::Encoder::new()?),
+        };
+        let mut frame = Vec::with_capacity(HEAD_BYTES + bytes + BODY_BYTES_MAX - PIECE_BYTES);
+        frame.resize(HEAD_BYTES, 0);
+        encoder.compress(part(chain, 0, bytes), &mut frame)?;
+        let head = frame_head(COMPRESSED, 0, frame.len() - HEAD_BYTES);
+        frame[..HEAD_BYTES].copy_from_slice(&head);
+
+        self.uncounted.add(bytes, frame.len());
+        self.unjudged.add(bytes, frame.len());
+        if self.unjudged.before >= JUDGED_BYTES {
+            if std::mem::take(&mut self.unjudged).has_gained() {
+                self.skipped = 0;
+            } else if self.skips == 0 {
+                self.skip();
+            }
+        }
+        Ok(frame.into())
+    }
+
+    /// Returns the sizes since the last call.
+    pub(crate) fn take_sizes(&mut self) -> Sizes {
+        std::mem::take(&mut self.uncounted)
+    }
+}
+
+/// Compresses the middle of a long write alone, because all of that write must then take the same way.
+fn sample(write: &Chain) -> Sizes {
+    let sample = Vec::from_iter(part(write, (write.len() - JUDGED_BYTES) / 2, JUDGED_BYTES)).concat();
+    Sizes { before: sample.len(), after: zstd::compressed_size(&sample) }
+}
+
+/// The slices of so many bytes of a chain, from `start` on.
+fn part(chain: &Chain, start: usize, bytes: usize) -> impl Iterator<Item = &[u8]> {
+    let mut at = 0;
+    chain.slices().map_while(move |slice| {
+        let wanted =
+            start.saturating_sub(at).min(slice.len())..(start + bytes).checked_sub(at)?.min(slice.len());
+        at += slice.len();
+        Some(&slice[wanted])
+    })
+}
+
+/// Why a frame was not decompressed.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Unreadable {
+    /// The frame is damaged, or its window or its piece is too large.
+    Invalid,
+    /// The process has no memory for a further history. The same frame may be tried again.
+    NoRoom,
+}
+
+pub(crate) struct Decompressor {
+    decoder: Option<zstd::Decoder>,
+    share: Share,
+}
+
+impl Decompressor {
+    pub(crate) const fn new(budget: &'static Budget) -> Self {
+        Self { decoder: None, share: Share::of(budget) }
+    }
+
+    /// Returns the piece in the body of a frame.
+    pub(crate) fn decompress(&mut self, body: &[u8]) -> Result<Bytes, Unreadable> {
+        let decoder = match &mut self.decoder {
+            Some(decoder) => decoder,
+            none => {
+                self.share.resize_without_slot(DECOMPRESSOR_BYTES).map_err(|NoRoom| Unreadable::NoRoom)?;
+                none.insert(zstd::Decoder::new().ok_or(Unreadable::NoRoom)?)
+            }
+        };
+        decoder.decompress(body).map(Bytes::copy_from_slice).ok_or(Unreadable::Invalid)
+    }
+}
+
+impl fmt::Debug for Compressor {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Compressor").field("skips", &self.skips).finish_non_exhaustive()
+    }
+}
+
+impl fmt::Debug for Decompressor {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Decompressor").field("share", &self.share).finish_non_exhaustive()
+    }
+}
+
+#[cfg(feature = "zstd")]
+#[cfg(test)]
+mod tests;
