@@ -119,7 +119,7 @@ impl Rates {
 fn measure_member(client: &Client, address: &str) -> Result<MemberActivity, Problem> {
     let fetch = || match fetch_in_detail(client, address)? {
         Report { start, detail: Some(detail), .. } => Ok((start, detail)),
-        _ => Err(Exit::Refused.because("it is of 0.5.0 or earlier, and reports no load")),
+        _ => Err(Exit::Refused.because("it runs 0.5.0 or earlier, and reports no load")),
     };
     let (start, before) = fetch()?;
     thread::sleep(INTERVAL);

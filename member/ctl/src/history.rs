@@ -112,7 +112,7 @@ pub(crate) fn gaps(survey: &Survey) -> Vec<String> {
         let more =
             if leads_root { ", and while it leads the root group also members and problems" } else { "" };
         gaps.push(format!(
-            "{url} is of 0.5.0 or earlier, so the history lacks its starts and the calls at it{more}"
+            "{url} runs 0.5.0 or earlier, so the history lacks its starts and the calls at it{more}"
         ));
     }
     if survey.view.shards.is_none() {

@@ -52,10 +52,9 @@ pub(crate) fn run(
     check_access(client, &survey)?;
     check_cluster(&survey)?;
     if survey.view.spread().is_none() && !is_any_leaderless(&survey, &shards) {
-        return Err(Exit::Refused.because(
-            "refused: this cluster has every shard on every member, and one of those hears a leader of each of these shards: they \
-             need no recovery",
-        ));
+        return Err(
+            Exit::Refused.because("refused: these shards still have leaders, so they need no recovery")
+        );
     }
     let lost = read_lost(&survey, lost, &shards)?;
     let lost_replicas = read_lost_replicas(&survey, lost_replicas)?;
@@ -124,7 +123,7 @@ fn check_releases(survey: &Survey) -> Result<(), Problem> {
     let is_unsafe = |report: &&Report| report.spread().is_some_and(|spread| spread.set_aside.is_none());
     match survey.reports().map(|(_, report)| report).find(is_unsafe) {
         Some(Report { url, .. }) => Err(Exit::Refused.because(format!(
-            "refused: {url} is of 0.4.0, whose recovery can destroy a shard that serves: upgrade it first"
+            "refused: {url} runs 0.4.0, whose recovery can destroy a shard that serves: upgrade it first"
         ))),
         None => Ok(()),
     }

@@ -241,7 +241,7 @@ impl<'a> Row<'a> {
         notes.extend(self.moving_to.map(|new| format!("{url} may move: restart it at {new}")));
         if self.report.is_some_and(Report::is_old) {
             notes.push(format!(
-                "{url} is of 0.3.0 or earlier: it reports only its URLs, and accepts no command"
+                "{url} runs 0.3.0 or earlier: it reports only its URLs, and accepts no command"
             ));
         }
         let Some(status) = self.status else { return notes };

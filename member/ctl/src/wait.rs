@@ -86,7 +86,7 @@ fn hold(
     let is_old = |url: &&String| survey.find(url).is_ok_and(|(_, report)| report.is_old());
     if survey.members().iter().all(is_old) && survey.view.is_old() {
         return Err(Exit::Refused.because(
-            "all members are of 0.3.0 or earlier, and cannot say that: ask the application for \
+            "all members run 0.3.0 or earlier, and cannot say that: ask the application for \
              `can_lose_voter` until one is upgraded",
         ));
     }

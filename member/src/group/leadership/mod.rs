@@ -23,6 +23,9 @@
 //! transfer is one message, so it is never under way. If a target dies during a stop, `Node::publish` wishes for another one at
 //! once.
 //!
+//! One transfer bypasses this file. A leader that has applied its own removal must step down at once, so `resign_if_removed` in
+//! `raftring::raft_rs` tells the target of its transfer, or the voter with the longest log, to campaign.
+//!
 //! A cause with a first wait may be wrong, so its wait doubles while its transfers follow each other closely ([`backoff`]).
 //!
 //! The former leader logs each transfer with its cause, at the level `info`. A leadership that moves without such a line has moved

@@ -56,12 +56,15 @@ fn preferred_successors(state: &RaftState) -> Vec<u64> {
     able().filter(|id| priority(*id) == priority(best) && !is_more_impaired(state, *id, best)).collect()
 }
 
-/// At the leader, the best responsive voter. A state machine that keeps up counts first, the priority next, and then the length of
-/// the log.
+/// At the leader, the best responsive voter. A state machine that keeps up counts first, the priority and the impairment next, and
+/// then the length of the log.
 pub(super) fn successor(state: &RaftState) -> Option<u64> {
     let preferred = preferred_successors(state);
-    let successors = state.membership.voters().filter(|id| state.is_leader() && is_successor(state, *id));
-    successors.max_by_key(|id| (can_lead(state, *id), preferred.contains(id), state.matched(*id)))
+    let successors = || state.membership.voters().filter(|id| state.is_leader() && is_successor(state, *id));
+    let best = least_impaired(state, successors().filter(|id| can_lead(state, *id)));
+    let is_healthy = |id| best.is_none_or(|best| !is_more_impaired(state, id, best));
+    successors()
+        .max_by_key(|id| (can_lead(state, *id), preferred.contains(id), is_healthy(*id), state.matched(*id)))
 }
 
 pub(super) fn is_successor(state: &RaftState, id: u64) -> bool {
@@ -97,6 +100,7 @@ mod tests {
             (NodeHealth { impairment: impairment(0, 400), ..preferred }, plain, 0b100, 3),
             (NodeHealth { is_stopping: true, ..preferred }, plain, 0, 3),
             (preferred, preferred, 0, 3),
+            (plain, NodeHealth { impairment: impairment(0, 400), ..plain }, 0, 2),
         ] {
             let mut state = RaftState::leader();
             state.hear(2, second);

@@ -109,7 +109,7 @@ impl<S: Sharded> ShardDriver<S> {
         self.0.borrow_mut().add_peer(replica, member);
     }
 
-    /// Adds a peer for which there is only its own word.
+    /// Adds a peer that is not in the membership yet.
     pub(super) fn add_unknown_peer(&self, replica: ReplicaId, member: MemberId) {
         let mut state = self.0.borrow_mut();
         if state.peer_members.len() < PEERS_MAX {

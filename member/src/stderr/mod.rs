@@ -1,12 +1,16 @@
 //! The default logger. An operator needs a member's warnings and events, so they are printed even if the application sets no logger.
 
+mod output;
+
 use std::env;
-use std::io::{self, Write};
+use std::io;
 use std::os::fd::AsFd;
 use std::sync::LazyLock;
 
 use jiff::Timestamp;
 use slog::{Drain, Level, Never, OwnedKVList, Record};
+
+use self::output::Output;
 
 /// The tag of the `info` lines that are printed by default.
 pub(crate) const NOTICE: &str = "notice";
@@ -56,6 +60,8 @@ static VERBOSITY: LazyLock<Verbosity> = LazyLock::new(|| {
     Verbosity::named(&env::var(LEVEL_VARIABLE).unwrap_or_default()).unwrap_or(Verbosity::Notice)
 });
 
+static OUTPUT: LazyLock<Output> = LazyLock::new(|| Output::start(io::stderr()));
+
 /// Prints the lines that the variable `RAFTRING_LOG` selects.
 pub(crate) struct Stderr;
 
@@ -71,7 +77,7 @@ impl Drain for Stderr {
                 true => for_journal(record.level(), &message),
                 false => format!("{:.3} {message}\n", Timestamp::now()),
             };
-            let _ = io::stderr().write_all(lines.as_bytes());
+            OUTPUT.print(lines);
         }
         Ok(())
     }
