@@ -215,7 +215,7 @@ fn fetch_digests(
         match call(client, member, &json!({"call": "digest", "shard": shard, "check": id})) {
             Ok(Outcome { index: 0, .. }) => _ = verdict.unchecked.insert(url, MISSED.to_owned()),
             Ok(Outcome { index, digest: Some(digest), replica, marked, copy, source, .. }) => {
-                let source = source.or(copy.then_some(UNKNOWN_SOURCE));
+                let source = source.or_else(|| copy.then_some(UNKNOWN_SOURCE));
                 let witness = Witness { id: replica, digest, is_marked: marked, source };
                 found.push(Found { url, index, witness });
             }

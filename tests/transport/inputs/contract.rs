@@ -44,7 +44,7 @@ fn a_new_member_admits_a_leader_that_it_does_not_know() {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let url = format!("http://{}", listener.local_addr().expect("it is bound"));
     let mut of_leader = config(1);
-    of_leader.listen = Listen::Listener(listener.into());
+    of_leader.listen = Listen::Listener(listener);
     of_leader.peer_urls = vec![url.clone()];
     let mut leader = Node::start(of_leader);
     let mut new = Node::start(config(2));
