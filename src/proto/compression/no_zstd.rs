@@ -1,5 +1,7 @@
 //! Stands in for `zstd.rs` without the feature `zstd`. No setting or hello then leads here.
 
+#![allow(clippy::needless_pass_by_ref_mut, reason = "the signatures are those of `zstd.rs`")]
+
 use std::io;
 
 pub(super) enum Encoder {}

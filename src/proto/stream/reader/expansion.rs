@@ -13,6 +13,7 @@ use crate::proto::compression::{Decompressor, Unreadable};
 use crate::proto::stream::format::FrameDecoder;
 
 /// One read can hold a thousand times its size. Other work of the thread runs after so many bytes.
+#[cfg(feature = "io")]
 const TURN_BYTES: usize = 256 << 10;
 
 const INVALID: ReadError = ReadError::Frame(DecodeError::InvalidLinkFrame(COMPRESSED));
