@@ -44,11 +44,11 @@ check_packages() {
         cargo check --manifest-path "$logs/packages/Cargo.toml" --workspace --lib --bins --examples --features "$documented_features"
 }
 
-# readme_program <text>: prints the complete program of the README or the integration guide that contains this text.
+# readme_program <text>: prints the complete program of the README or of the page for threads that contains this text.
 readme_program() {
     awk -v text="$1" '
         /^```/ { if (block ~ /fn main/ && index(block, text)) printf "%s", block; block = ""; next }
-        { block = block $0 "\n" }' README.md docs/transport/guide.md
+        { block = block $0 "\n" }' README.md docs/transport/on-a-thread.md
 }
 
 # new_user <directory> <source of raftring and the member>: a crate outside the checkout, with the README's programs.
@@ -60,7 +60,7 @@ new_user() {
     path) transport="path = \"$PWD\"" member="path = \"$PWD/member\"" ;;
     esac
     mkdir -p "$1/src/bin"
-    readme_program Transport::start >"$1/src/bin/readme_transport.rs"
+    readme_program postcard:: >"$1/src/bin/readme_transport.rs"
     readme_program Member::open >"$1/src/bin/readme_member.rs"
     cp Cargo.lock "$1/"
     cat >"$1/Cargo.toml" <<MANIFEST

@@ -156,12 +156,14 @@ fn the_rustdoc_and_the_guide_have_the_same_delivery_contract() {
 fn code_in_documents_is_that_of_an_example() {
     let tree = Tree::read();
     let of = |path| tree.files.iter().find(|file| file.path == path).expect("it is there");
-    let (readme, integration) = (of("README.md"), of("docs/transport/guide.md"));
     let either = |paths: &[&'static str]| source::File {
         path: paths.join(" or "),
         text: paths.iter().map(|&path| &*of(path).text).collect(),
     };
-    assert_tidy(&documents::excerpts(readme, of("member/examples/notes/program.rs")));
+    assert_tidy(&documents::excerpts(
+        of("README.md"),
+        &either(&["examples/ping.rs", "member/examples/notes/program.rs"]),
+    ));
     let machines = either(&["member/examples/map.rs", "member/examples/sqlite/queue.rs"]);
     assert_tidy(&documents::excerpts(of("docs/member/guide.md"), &machines));
     let sharded = either(&[
@@ -171,9 +173,13 @@ fn code_in_documents_is_that_of_an_example() {
         "member/examples/redis/src/store.rs",
     ]);
     assert_tidy(&documents::excerpts(of("docs/member/shards.md"), &sharded));
-    let programs =
-        either(&["examples/own_messages.rs", "examples/own_messages_on_tokio.rs", "examples/three_nodes.rs"]);
-    assert_tidy(&documents::excerpts(integration, &programs));
+    for (page, example) in [
+        ("docs/transport/on-a-thread.md", "examples/own_messages.rs"),
+        ("docs/transport/on-tokio.md", "examples/own_messages_on_tokio.rs"),
+        ("docs/transport/replicated-map.md", "examples/three_nodes.rs"),
+    ] {
+        assert_tidy(&documents::excerpts(of(page), of(example)));
+    }
     let openraft = either(&["openraft/examples/server/mod.rs", "openraft/examples/map/mod.rs"]);
     assert_tidy(&documents::excerpts(of("docs/transport/openraft.md"), &openraft));
 }
