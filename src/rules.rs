@@ -63,6 +63,8 @@ pub enum Rule {
 
     /// A link is closed only when its peer has confirmed all messages, or after a bound.
     LinkClosesInOrder,
+    /// The echoes of a stopping member confirm no message.
+    StoppingMemberConfirmsNothing,
     /// The `message` link between engines has credits, and so is always read.
     UrgentLinkHasCredits,
     /// A link that is not read closes when its peer is silent on the other one.

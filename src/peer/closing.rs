@@ -6,6 +6,7 @@
 //!
 //! The echo shows that the peer has read all earlier messages. Without it the close could reset the connection, and the kernel would
 //! discard what it has not sent. The link is read until then, and what arrives is rejected.
+//! So the echoes of a closing member say that they confirm no message.
 
 use std::rc::Rc;
 use std::sync::Arc;

@@ -73,7 +73,7 @@ impl ReadLoop {
         if let Some(receiver) = &mut *self.receiver.borrow_mut() {
             receiver.publish_counts();
             error = receiver.decoder.handle_timeout(now).err().or(error);
-            if receiver.decoder.is_held() && self.peer.is_unheard(now) {
+            if receiver.decoder.is_held() && self.peer.is_unheard(self.kind, now) {
                 error = Some(ReadError::Silent);
             }
         }

@@ -53,7 +53,8 @@ impl StopHandle {
     }
 
     /// True if everything has stopped, and each peer has confirmed that it has read all messages of the connections that this stop
-    /// has closed. Only links confirm that, and only with `Config::stream_round_trips` at both ends.
+    /// has closed. Only links confirm that, and only with `Config::stream_round_trips` at both ends. A peer that is stopping
+    /// too confirms nothing. Earlier losses do not count, and a peer that stops later discards what its application has not taken.
     #[must_use]
     pub fn is_delivered(&self) -> bool {
         self.0.wait(Some(Instant::now())) == Some(true)

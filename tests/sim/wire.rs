@@ -78,7 +78,7 @@ pub(crate) struct Pipe {
     segments: VecDeque<(Instant, Bytes)>,
     /// Bytes that were written and not read, including the lost ones.
     pub(crate) unacked: usize,
-    written: usize,
+    pub(crate) written: usize,
     closes_at: Option<Instant>,
     paused_until: Option<Instant>,
     vanishes: bool,

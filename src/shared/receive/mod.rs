@@ -41,6 +41,8 @@ pub(crate) struct Signals {
     pub(crate) heartbeats: u64,
     /// Its latest answer to ours, if that is new.
     pub(crate) echo: Option<u8>,
+    /// It is stopping, so its echoes confirm no message.
+    pub(crate) is_discarding: bool,
     /// The limit that it has granted last.
     pub(crate) credit: u64,
     /// The [cost](credit) of all of its urgent messages.
@@ -149,7 +151,13 @@ impl Receiver {
             }
         }
         let heartbeats = self.decoder.link_heartbeats();
-        Signals { heartbeats, echo: self.decoder.take_echo(), credit: self.decoder.credit(), cost: self.cost }
+        Signals {
+            heartbeats,
+            echo: self.decoder.take_echo(),
+            is_discarding: self.decoder.is_peer_discarding(),
+            credit: self.decoder.credit(),
+            cost: self.cost,
+        }
     }
 
     /// Counts the batch, and rejects what the application must not get. An engine takes only bytes, and Raft none.

@@ -46,6 +46,19 @@ fn a_stop_says_so_if_its_peer_has_not_read_everything() {
 }
 
 #[test]
+pub(super) fn a_member_that_is_stopping_too_confirms_nothing() {
+    let world = connected(engines());
+    // Member 0 leaves an urgent message, so member 1 has no credit for the rest and goes on closing.
+    set_appetite(|member, _| member != 0);
+    world.send(1, &[0], URGENT, 8, 1 << 20);
+    world.run_for(ms(10));
+    world.on_core(1, || drop(world.nodes[1].stop()));
+    assert_eq!(world.send(0, &[1], URGENT, 10, 10), 10);
+    assert!(!world.stop(0));
+    assert_eq!(delivered(URGENT), 0);
+}
+
+#[test]
 pub(super) fn a_dead_peer_is_noticed_while_its_messages_wait() {
     let world = with_untaken_messages();
     for kind in StreamKind::ALL {
@@ -99,6 +112,29 @@ pub(super) fn two_huge_messages_arrive_one_after_the_other() {
     assert_eq!([URGENT, BULK].map(delivered), [1, 0]);
     settle(&world);
     assert_eq!(delivered(BULK), 2);
+}
+
+#[test]
+fn a_dead_peer_is_noticed_while_its_huge_message_waits_for_that_of_a_slow_one() {
+    let world = connected(Plan { has_third_member: true, socket_bytes_max: Some(4 << 20), ..engines() });
+    let slow = world.stream(2, 1, StreamKind::Msgapp).written().expect("it is up");
+    world.send(2, &[1], BULK, 1, 65 << 20);
+    while slow.with_pipe(|pipe| pipe.written) < 16 << 20 {
+        world.run_for(us(10));
+    }
+    slow.inject(Fault::Pause(ms(3_000)));
+    world.send(0, &[1], URGENT, 1, 65 << 20);
+    world.run_for(ms(10));
+    for end in world.nodes[0].open_ends() {
+        end.inject(Fault::Swallow);
+    }
+    world.nodes[0].host.member.exit();
+    // The slow member sends a little more, so that it is not silent.
+    world.run_for(ms(2_990) + us(20));
+    slow.inject(Fault::Pause(ms(3_000)));
+    world.run_for(ms(2_400));
+    assert_eq!(delivered(BULK), 0);
+    assert!(ledger(|ledger| ledger.awaited.contains(&([1, 0], Priority::Urgent, Awaited::Connected))));
 }
 
 #[test]

@@ -62,6 +62,7 @@ noticed_by! {
     LeaseFollowsWaiting => engines::a_lease_follows_the_messages_that_wait_at_the_core,
     ClosedLeaseIsNotRead => engines::the_rest_of_a_closed_link_does_not_follow_the_next_one,
     LinkClosesInOrder => contract::a_stop_delivers_the_whole_queue,
+    StoppingMemberConfirmsNothing => contract::a_member_that_is_stopping_too_confirms_nothing,
     UrgentLinkHasCredits => contract::a_dead_peer_is_noticed_while_its_messages_wait,
     HeldLinkFollowsSilence => contract::a_dead_peer_is_noticed_while_its_messages_wait,
     HeldLinkEndsWithWriter => contract::a_broken_link_is_replaced_while_its_messages_wait,

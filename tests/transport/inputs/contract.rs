@@ -40,6 +40,25 @@ fn a_removal_says_that_a_peer_which_takes_nothing_has_not_got_everything() {
 }
 
 #[test]
+fn every_stop_says_that_messages_which_wait_for_the_first_link_are_not_delivered() {
+    let mut one = Node::start(config(1));
+    let transport = one.peers.transport();
+    transport.add_peer(2, ["http://127.0.0.1:1"]).expect("a valid peer");
+    // On a slow machine the wait for the link may be over already.
+    let is_accepted = one.peers.try_send(2, Priority::Bulk, "hello").is_ok();
+    let stop = transport.stop();
+    assert!(stop.wait(PATIENCE));
+    let again = transport.stop();
+    assert!(again.wait(PATIENCE) && again.is_delivered() == stop.is_delivered());
+    let has_lost = one.until(|input| match input {
+        Input::Loss { .. } => Some(true),
+        Input::Stopped => Some(false),
+        _ => None,
+    });
+    assert!(!is_accepted || has_lost || !stop.is_delivered());
+}
+
+#[test]
 fn a_new_member_admits_a_leader_that_it_does_not_know() {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let url = format!("http://{}", listener.local_addr().expect("it is bound"));

@@ -3,9 +3,9 @@
 use bytes::Bytes;
 
 use super::{
-    APPEND, APPEND_BYTES, COMPRESSED, CREDIT, CREDIT_BYTES, ECHO, END, ENTRY_BYTES, GREETING_BYTES_MAX,
-    GROUP_BYTES, HAS_DATA, HEAD_BYTES, HEARTBEAT, IS_BULK, MESSAGE, OPAQUE, RUN, RUN_BYTES,
-    RUN_MESSAGE_BYTES, SKIPPED, integers, size_at,
+    APPEND, APPEND_BYTES, COMPRESSED, CREDIT, CREDIT_BYTES, DISCARDING, ECHO, END, ENTRY_BYTES,
+    GREETING_BYTES_MAX, GROUP_BYTES, HAS_DATA, HEAD_BYTES, HEARTBEAT, IS_BULK, MESSAGE, OPAQUE, RUN,
+    RUN_BYTES, RUN_MESSAGE_BYTES, SKIPPED, integers, size_at,
 };
 use crate::id::{GroupId, MemberId};
 use crate::proto::codec::append::AppendHead;
@@ -30,6 +30,7 @@ pub struct LinkDecoder {
     pub(super) inside: Inside,
     /// The limit in the last credit frame.
     pub(crate) credit: u64,
+    pub(crate) is_peer_discarding: bool,
     pub(crate) accepts_compressed: bool,
     /// The body of a compressed frame. Nothing more is decoded until the caller has taken it.
     pub(crate) compressed: Option<Bytes>,
@@ -75,6 +76,7 @@ impl LinkDecoder {
             limits,
             inside: Inside::None,
             credit: 0,
+            is_peer_discarding: false,
             accepts_compressed: false,
             compressed: None,
         }
@@ -202,6 +204,10 @@ impl LinkDecoder {
             HEARTBEAT => step.count_link_heartbeat(unit),
             CREDIT => [self.credit] = integers(body),
             COMPRESSED => self.compressed = Some(step.bytes.slice(start + HEAD_BYTES..start + unit)),
+            DISCARDING => {
+                self.is_peer_discarding = true;
+                self.skip(left);
+            }
             ECHO => result.echo = Some(flags),
             END => result.end = Some(String::from_utf8_lossy(body).into_owned()),
             _ => self.skip(left),

@@ -5,9 +5,9 @@ use std::borrow::Borrow;
 use bytes::Bytes;
 
 use super::{
-    APPEND, APPEND_BYTES, CREDIT, CREDIT_BYTES, ECHO, ENTRY_BYTES, GROUP_BYTES, HAS_DATA, HEAD_BYTES,
-    HEARTBEAT, IS_BULK, MESSAGE, OPAQUE, RUN, RUN_BYTES, RUN_MESSAGE_BYTES, frame_front, frame_head,
-    write_end,
+    APPEND, APPEND_BYTES, CREDIT, CREDIT_BYTES, DISCARDING, ECHO, ENTRY_BYTES, GROUP_BYTES, HAS_DATA,
+    HEAD_BYTES, HEARTBEAT, IS_BULK, MESSAGE, OPAQUE, RUN, RUN_BYTES, RUN_MESSAGE_BYTES, frame_front,
+    frame_head, write_end,
 };
 use crate::id::{GroupId, MemberId};
 use crate::proto::codec::append::{AppendHead, is_plain_append};
@@ -91,6 +91,11 @@ impl LinkEncoder {
     pub fn encode_echo(&self, heartbeats: u8, sink: &mut impl Sink) -> usize {
         sink.put_slice(&frame_head(ECHO, heartbeats, 0));
         HEAD_BYTES
+    }
+
+    /// Writes the notice that the next echoes confirm no message.
+    pub(crate) fn encode_discarding(&self, sink: &mut impl Sink) {
+        sink.put_slice(&frame_head(DISCARDING, 0, 0));
     }
 
     /// Writes the limit up to which the other end may send.

@@ -48,6 +48,9 @@ const CREDIT_BYTES: usize = 8;
 /// Frames of this and later types are skipped.
 const SKIPPED: u8 = 128;
 
+/// The sender discards what it reads from now on. Earlier releases skip this frame.
+const DISCARDING: u8 = SKIPPED;
+
 /// A feature bit of a hello: the sender accepts messages of groups other than 0.
 pub const GROUPS: u64 = 1;
 

@@ -79,6 +79,7 @@ impl StreamReader {
                 self.received.link_heartbeat_bytes += received.link_heartbeat_bytes;
                 self.received.screened += received.screened;
                 self.link_heartbeats += std::mem::take(&mut reader.link_heartbeats);
+                decoder.is_peer_discarding |= reader.is_peer_discarding();
                 self.echo = reader.take_echo().or(self.echo);
             }
             self.slow.bytes += step? as u64;

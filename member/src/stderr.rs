@@ -1,7 +1,5 @@
 //! The default logger. An operator needs a member's warnings and events, so they are printed even if the application sets no logger.
 
-mod output;
-
 use std::env;
 use std::io;
 use std::os::fd::AsFd;
@@ -10,7 +8,7 @@ use std::sync::LazyLock;
 use jiff::Timestamp;
 use slog::{Drain, Level, Never, OwnedKVList, Record};
 
-use self::output::Output;
+use crate::stderr_thread::Output;
 
 /// The tag of the `info` lines that are printed by default.
 pub(crate) const NOTICE: &str = "notice";

@@ -15,7 +15,7 @@ const LINES_MAX: usize = 1_024;
 /// caller waits until the output has caught up.
 const WAIT_MAX: Duration = Duration::from_millis(20);
 
-pub(super) struct Output(Arc<Shared>);
+pub(crate) struct Output(Arc<Shared>);
 
 #[derive(Default)]
 struct Shared {
@@ -32,7 +32,7 @@ struct Queue {
 }
 
 impl Output {
-    pub(super) fn start(to: impl Write + Send + 'static) -> Self {
+    pub(crate) fn start(to: impl Write + Send + 'static) -> Self {
         let shared = Arc::<Shared>::default();
         let of_thread = Arc::clone(&shared);
         // If no thread can start, the output counts as blocked, and the member's start fails for the same reason.
@@ -41,7 +41,7 @@ impl Output {
         Self(shared)
     }
 
-    pub(super) fn print(&self, line: String) {
+    pub(crate) fn print(&self, line: String) {
         let Shared { queue, changed } = &*self.0;
         let mut queue = lock(queue);
         if queue.lines.len() == LINES_MAX {
