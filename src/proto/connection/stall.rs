@@ -14,6 +14,9 @@ const STALL_MIN: Duration = Duration::from_millis(600);
 /// On a long path the time grows with the round trip. From 250 ms on the read timeout comes first.
 const ROUND_TRIPS: u32 = 20;
 
+/// The kernel repeats a lost SYN after this time, so a dial that takes as long has met an outage.
+const TRIAL_MAX: Duration = Duration::from_secs(1);
+
 /// What the kernel says about a connection that it is retransmitting on.
 #[derive(Clone, Copy, Debug)]
 pub struct Retransmitting {
@@ -25,13 +28,17 @@ pub struct Retransmitting {
 #[derive(Debug, Default)]
 pub struct Stall {
     since: Option<Instant>,
-    /// A second connection is being dialled.
-    has_trial: bool,
+    /// Since when a second connection is being dialled.
+    trial_began: Option<Instant>,
+    /// A second connection has failed or waited during this stall, so it is an outage. When that ends, a new connection is quicker than
+    /// the next retransmission, and would replace a connection that still works.
+    is_outage: bool,
 }
 
 impl Stall {
     pub const fn begin_connection(&mut self) {
         self.since = None;
+        self.is_outage = false;
     }
 
     pub const fn is_retransmitting(&self) -> bool {
@@ -40,21 +47,27 @@ impl Stall {
 
     /// Call this every 100 ms while the kernel retransmits, and otherwise a few times a second. Returns true if a second connection must be dialled now.
     pub fn poll_trial(&mut self, now: Instant, state: Option<Retransmitting>) -> bool {
-        let begins = self.has_stalled(now, state) && !self.has_trial && Rule::StalledLinkHasTrial.holds();
-        self.has_trial |= begins;
+        let is_due = self.has_stalled(now, state) && self.trial_began.is_none() && !self.is_outage;
+        let begins = is_due && Rule::StalledLinkHasTrial.holds();
+        if begins {
+            self.trial_began = Some(now);
+        }
         begins
     }
 
     /// That dial has ended. Returns true if the first connection is dead.
     pub fn handle_trial(&mut self, now: Instant, is_connected: bool, state: Option<Retransmitting>) -> bool {
-        debug_assert!(self.has_trial, "a trial has begun");
-        self.has_trial = false;
-        (is_connected || !Rule::LinkOutlastsFailedTrial.holds()) && self.has_stalled(now, state)
+        debug_assert!(self.trial_began.is_some(), "a trial has begun");
+        let is_prompt = self.trial_began.take().is_some_and(|began| now < began + TRIAL_MAX);
+        let has_succeeded = is_connected && is_prompt;
+        let has_stalled = self.has_stalled(now, state);
+        self.is_outage = has_stalled && !has_succeeded;
+        has_stalled && (has_succeeded || !Rule::LinkOutlastsFailedTrial.holds())
     }
 
     fn has_stalled(&mut self, now: Instant, state: Option<Retransmitting>) -> bool {
         let Some(Retransmitting { unacknowledged_for, round_trip }) = state else {
-            self.since = None;
+            self.begin_connection();
             return false;
         };
         let stalled_for = now.saturating_duration_since(*self.since.get_or_insert(now));
@@ -91,5 +104,33 @@ mod tests {
             None,
             "each loss is repaired"
         );
+    }
+
+    #[test]
+    fn an_outage_gets_one_trial_and_the_next_stall_another() {
+        let mut stall = Stall::default();
+        let began = Instant::now();
+        let stalled = Some(Retransmitting { unacknowledged_for: 9_000 * MS, round_trip: MS });
+        let mut trials = Vec::new();
+        for tick in 0..50 {
+            let now = began + tick * 100 * MS;
+            if stall.poll_trial(now, stalled.filter(|_| tick != 30)) {
+                assert!(!stall.handle_trial(now, false, stalled));
+                trials.push(tick);
+            }
+        }
+        assert_eq!(trials, [6, 37]);
+    }
+
+    #[test]
+    fn a_dial_that_succeeds_only_after_an_outage_replaces_nothing() {
+        let stalled = Some(Retransmitting { unacknowledged_for: 9_000 * MS, round_trip: MS });
+        let replaces = |dial_ms: u32| {
+            let mut stall = Stall::default();
+            let began = Instant::now();
+            assert!(!stall.poll_trial(began, stalled) && stall.poll_trial(began + 600 * MS, stalled));
+            stall.handle_trial(began + (600 + dial_ms) * MS, true, stalled)
+        };
+        assert_eq!([250, 1_000].map(replaces), [true, false]);
     }
 }
