@@ -6,7 +6,7 @@
 //!
 //! - its frame type and decoder in `codec/link/`, and `unwrap` in `codec/wrapped.rs`;
 //! - a feature bit in the hello, with its `Carries`, because an older member closes a link at an unknown frame type;
-//! - `Receiver::screen`, its [cost](super::link::credit) on a link with credits, and its waiting list.
+//! - `Receiver::screen`, its cost on a link with credits, and its waiting list.
 
 use bytes::Bytes;
 

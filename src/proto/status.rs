@@ -111,7 +111,7 @@ impl Status {
     }
 }
 
-/// etcd's text for a failure, `failed to dial 1a2b on stream Message (connection refused)`.
+/// The text for a failure, `failed to dial 1a2b on the urgent stream (connection refused)`.
 pub fn failure_text(peer: MemberId, source: Source, action: Action, reason: &dyn fmt::Display) -> String {
     format!("failed to {action} {peer} on {source} ({reason})")
 }
@@ -119,7 +119,7 @@ pub fn failure_text(peer: MemberId, source: Source, action: Action, reason: &dyn
 impl fmt::Display for Source {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Stream(kind) => kind.fmt(f),
+            Self::Stream(kind) => f.write_str(kind.name()),
             Self::Pipeline => f.write_str("pipeline"),
             Self::Snapshot => f.write_str("sendMsgSnap"),
         }
@@ -197,7 +197,7 @@ mod tests {
         let text = |source, action| failure_text(MemberId(0x1a2b), source, action, &"gone");
         assert_eq!(
             text(Source::Stream(StreamKind::Msgapp), Action::Heartbeat),
-            "failed to heartbeat 1a2b on stream MsgApp v2 (gone)"
+            "failed to heartbeat 1a2b on the bulk stream (gone)"
         );
         assert_eq!(text(Source::Snapshot, Action::Post), "failed to post 1a2b on sendMsgSnap (gone)");
     }

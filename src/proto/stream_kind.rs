@@ -62,7 +62,17 @@ impl From<StreamKind> for Via {
     }
 }
 
-/// The name in logs and statuses: `stream MsgApp v2` or `stream Message` ("Active or inactive" in `docs/transport/protocol.md`).
+impl StreamKind {
+    /// The name in log lines, which an engine's author understands too.
+    pub(crate) const fn name(self) -> &'static str {
+        match self {
+            Self::Msgapp => "the bulk stream",
+            Self::Message => "the urgent stream",
+        }
+    }
+}
+
+/// etcd's name: `stream MsgApp v2` or `stream Message`.
 impl fmt::Display for StreamKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {

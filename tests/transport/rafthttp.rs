@@ -1,4 +1,4 @@
-//! etcd's own tests of rafthttp (protocol section 18), by name: and our equivalent tests.
+//! etcd's own tests of rafthttp by name, and our equivalent tests.
 //!
 //! | etcd's test | equivalent |
 //! |---|---|
