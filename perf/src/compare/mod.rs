@@ -21,7 +21,7 @@ use std::time::Instant;
 use anyhow::{Context, Result, bail, ensure};
 
 use crate::cli::{CompareArgs, Suite};
-use crate::engine::{BASELINES, BLOCKING_TCP};
+use crate::engine::{BASELINES, PLAIN_BASELINES};
 use crate::output::Output;
 use crate::progress::Progress;
 use crate::results::report::{self, Report, RunName};
@@ -119,8 +119,8 @@ impl<'a> Comparison<'a> {
         }
         let is_compared = !args.turns.rivals.is_empty() || !args.load.is_empty();
         for baseline in &BASELINES {
-            // A suite has only the usual baseline.
-            let is_wanted = baseline.name == BLOCKING_TCP || !args.load.is_empty();
+            // A suite has only the usual baselines.
+            let is_wanted = PLAIN_BASELINES.contains(&baseline.name) || !args.load.is_empty();
             if is_compared && is_wanted && loads.iter().any(|load| load.is_compared_with(baseline)) {
                 programs.push(Program::of_engine(baseline)?);
             }
@@ -225,7 +225,7 @@ impl<'a> Comparison<'a> {
     /// raftring and its competitors, without the baseline of `engine`.
     fn names(&self) -> Vec<&str> {
         let names = self.programs[1..].iter().map(|program| program.name.as_str());
-        names.filter(|name| *name != BLOCKING_TCP).collect()
+        names.filter(|name| !PLAIN_BASELINES.contains(name)).collect()
     }
 
     fn sweep_plot(&self) -> Option<PathBuf> {

@@ -44,8 +44,17 @@ use crate::results::result_line::ResultLine;
 /// The name of the subcommand.
 pub const COMMAND: &str = "engine";
 
-/// The name of the usual baseline in results.
-pub const BLOCKING_TCP: &str = "tcp-blocking";
+/// The names of the usual baselines in results: for an engine on a thread, and on tokio.
+pub const PLAIN_BASELINES: [&str; 2] = [BLOCKING_TCP, TASKS_TCP];
+const BLOCKING_TCP: &str = "tcp-blocking";
+const TASKS_TCP: &str = "tcp-tasks";
+
+/// The usual baseline of a load, or `None` if that is not this one.
+#[must_use]
+pub fn plain_baseline(load: &str) -> Option<&'static str> {
+    let baseline = if load.contains(Design::Task.flags()) { TASKS_TCP } else { BLOCKING_TCP };
+    load.starts_with(COMMAND).then_some(baseline)
+}
 
 /// Hand-written TCP, which this program runs in the place of raftring.
 #[derive(Clone, Copy, Debug)]
@@ -61,7 +70,7 @@ pub struct Baseline {
 /// All baselines.
 pub const BASELINES: [Baseline; 3] = [
     Baseline { name: BLOCKING_TCP, flag: "--blocking", designs: &[Design::Channel, Design::Thread] },
-    Baseline { name: "tcp-tasks", flag: "--tasks", designs: &[Design::Task] },
+    Baseline { name: TASKS_TCP, flag: "--tasks", designs: &[Design::Task] },
     Baseline { name: "tcp-flushing", flag: "--flushing", designs: &[Design::Thread, Design::Task] },
 ];
 

@@ -8,7 +8,7 @@ use super::child;
 use super::page::plot::{self, TIME};
 use super::suite::SATURATING_RATE;
 use super::sweep::{self, SHARE};
-use crate::engine::{self, BLOCKING_TCP};
+use crate::engine::{self, PLAIN_BASELINES};
 use crate::results::ratio::RATIO_NOTE;
 use crate::results::report::{OWN_NAME, Report};
 use crate::results::result_line::ResultLine;
@@ -56,9 +56,9 @@ fn questions(paced_by: &str) -> [(String, Vec<Question>); 5] {
         row("15 followers, owned, 16 entries", &(owned(15) + " --entries-per-message 16"), PROPOSALS),
     ]);
     let engine = vec![
-        row("requests/s of 8 clients", "engine --clients 8 --design thread", MESSAGES),
-        row("requests/s of 64 clients", "engine --clients 64 --design thread", MESSAGES),
-        row("request of 1 client, p50", "engine --clients 1 --design thread", P50),
+        row("on tokio: requests/s, 8 clients", "engine --clients 8 --design task", MESSAGES),
+        row("a thread: requests/s, 8 clients", "engine --clients 8 --design thread", MESSAGES),
+        row("a thread: 1 client, p50", "engine --clients 1 --design thread", P50),
         row("behind a channel: 8 clients", "engine --clients 8", MESSAGES),
         row("behind a channel: 64 clients", "engine --clients 64", MESSAGES),
         row("behind a channel: 1 client, p50", "engine --clients 1", P50),
@@ -76,7 +76,8 @@ fn questions(paced_by: &str) -> [(String, Vec<Question>); 5] {
     ];
     [
         (
-            "A server of three processes with single messages, beside blocking TCP with threads".to_owned(),
+            "A server of three processes with single messages, beside plain TCP on the same threads"
+                .to_owned(),
             engine,
         ),
         (
@@ -97,7 +98,9 @@ fn questions(paced_by: &str) -> [(String, Vec<Question>); 5] {
 pub fn loads(has_details: bool) -> impl Iterator<Item = String> {
     let is_detail = |load: &str| load == sweep::load(FOLLOWERS[0], SHARE) || load.ends_with(BULK_RATE);
     let all = questions("").into_iter().flat_map(|(_, rows)| rows).map(|(_, load, _)| load);
-    all.filter(move |load| has_details || !is_detail(load))
+    // Only saved results have the rows of an engine behind a channel.
+    let is_measured = |load: &str| !load.starts_with(engine::COMMAND) || load.contains("--design");
+    all.filter(move |load| is_measured(load) && (has_details || !is_detail(load)))
 }
 
 /// The load that this process has too few file descriptors for, and a line that says so.
@@ -167,7 +170,7 @@ impl<'a> Summary<'a> {
     #[must_use]
     pub fn of_saved(reports: &'a [Report]) -> Option<Self> {
         let loads: Vec<String> = loads(true).collect();
-        let is_rival = |run: &&Report| ![OWN_NAME, BLOCKING_TCP].contains(&run.program());
+        let is_rival = |run: &&Report| run.program() != OWN_NAME && !PLAIN_BASELINES.contains(&run.program());
         let rivals = reports.iter().filter(is_rival).filter(|run| loads.contains(&run.load()));
         let summary = Self::new(reports, &rivals.map(Report::program).collect::<Vec<_>>());
         let has_rate = |count| !summary.runs(&sweep::load(count, SATURATING_RATE), OWN_NAME).is_empty();
@@ -229,8 +232,7 @@ impl<'a> Summary<'a> {
 
     /// The runs in the column of `program`. The load `engine` has its own baseline.
     fn runs(&self, load: &str, program: &str) -> &[&'a Report] {
-        let program =
-            if load.starts_with(engine::COMMAND) && program != OWN_NAME { BLOCKING_TCP } else { program };
+        let program = engine::plain_baseline(load).filter(|_| program != OWN_NAME).unwrap_or(program);
         self.loads.iter().find(|it| it.name == load).map_or(&[], |load| load.runs(program))
     }
 
@@ -313,7 +315,7 @@ pub(crate) mod tests {
     /// Five rounds of all loads, in which the figures of raftring are twice those of `rival`.
     pub(crate) fn overview(rival: &str) -> Vec<Report> {
         let both = |load: String| {
-            let rival = if load.starts_with(engine::COMMAND) { BLOCKING_TCP } else { rival };
+            let rival = engine::plain_baseline(&load).unwrap_or(rival);
             [
                 measured(OWN_NAME, &load, &[190_000, 200_000, 900_000, 200_000, 200_000]),
                 measured(rival, &load, &[100_000; 5]),

@@ -129,7 +129,7 @@ mod tests {
         for expected in [
             "took up to 60 % of the CPUs in 1 of 170 runs",
             "\ntcp-tokio always uses --spin never --driver epoll\n",
-            "\n requests/s of 8 clients 200 k* 3.80 us 100 k 3.80 us 2.00 x [1.90..9.00] faster\n",
+            "\n on tokio: requests/s, 8 clients 200 k* 3.80 us 100 k 3.80 us 2.00 x [1.90..9.00] faster\n",
             "\n 3 followers 200 k 3.80 us 100 k 3.80 us 2.00 x [1.90..9.00] faster\n",
             "\n 15 followers, owned, 16 entries 200 k 3.80 us 100 k 3.80 us 2.00 x [1.90..9.00] faster\n",
             "TCP\n 3 followers, 2.60 k proposals/s 200 us 3.80 us 100 us 3.80 us 0.50 x [0.11..0.53] slower\n",
