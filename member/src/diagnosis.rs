@@ -269,7 +269,7 @@ impl Refusal {
             .advise("see its log, or choose another voter"),
             Self::Outdated(url) => Diagnosis::new(
                 "outdated",
-                format!("{url} is of an earlier release, which does not have this call"),
+                format!("{url} runs an earlier release, which does not have this call"),
                 [Cure::Upgrade { url: Some(url.clone()) }],
             )
             .advise("upgrade it first"),

@@ -250,8 +250,10 @@ pub(crate) enum Rule {
     FailingMemberIsReplaced,
     /// Other members are preferred to an impaired one as the target of a replica move.
     ImpairedMemberIsAvoided,
-    /// A link that carries reports counts as broken if it loses large packets, or if one end cannot dial the other.
-    UnreliableLinkIsBroken,
+    /// A link that carries reports counts as broken if one end cannot dial the other.
+    UndialableLinkIsBroken,
+    /// The loss of a link's bulk stream after a stall makes the link count as broken, if its urgent stream works.
+    LostBulkStreamBreaksLink,
     /// An impaired leader whose appends do not arrive in time gives up its leadership all the same.
     StuckLeaderForcesTransfer,
     /// A state machine that applies nothing is named, and its backups are refused.
@@ -274,12 +276,18 @@ pub(crate) enum Rule {
     EndedFaultOfOtherIsForgotten,
     /// The time of a write in `apply` counts even if no tick falls into it.
     ApplyIsTimed,
+    /// The time of a query counts for the delay of a member with spread shards.
+    QueryIsTimed,
+    /// A member that is suspect already is compared with members that have just started, too.
+    SuspectYieldsToNewMember,
+    /// The waits on a link do not count while a snapshot leaves or reaches one of its ends.
+    OwnSnapshotIsNoFault,
     /// A voter's distance from the others does not count against its higher priority.
     PriorityOutranksDistance,
     /// The time that the reports of a distant voter travel does not count as its lag.
     DistantVoterKeepsUp,
-    /// A member without shards counts a voter as unreachable if that answers the echoes of other voters, and not its own.
-    EchoFindsBrokenLink,
+    /// A link counts as broken if it is silent or far slower than a detour.
+    LateLinkIsBroken,
     /// Followers ignore a leader that can send only a trickle, and elect another one.
     TricklingLeaderIsIgnored,
     /// A member that keeps shards under-replicated for long is named.

@@ -14,7 +14,7 @@ const KEY_FILE_PREFIX: &str = "replica-key-";
 /// rows when the replica has left for good. It compares [`replicas`](Self::replicas) with its durable list of such replicas at each
 /// start and after each deletion, so **no method needs to sync, and a crash may interrupt each**.
 ///
-/// Several threads call the methods at once, but never for the same key.
+/// Several threads call the methods at once, but never for the same key, apart from [`size`](Self::size).
 pub trait SharedDatabase: Send + Sync + 'static {
     /// The state of one shard. It implements [`applied`](crate::StateMachine::applied) and
     /// [`sync_applied`](crate::StateMachine::sync_applied), because its rows outlast a restart.
@@ -41,6 +41,13 @@ pub trait SharedDatabase: Send + Sync + 'static {
     /// # Errors
     /// After an error the member warns, and tries again later.
     fn delete(&self, key: ReplicaKey) -> io::Result<()>;
+
+    /// Returns about how many bytes the rows of this replica have. The member asks every two seconds. It shows the size to
+    /// operators, and plans replica moves with it. With `None`, the replica counts as an equal share of the database's files.
+    fn size(&self, key: ReplicaKey) -> Option<u64> {
+        let _ = key;
+        None
+    }
 
     /// Returns the free bytes that the database needs for its largest compaction. The member asks every two seconds, and refuses
     /// writes before they take that room. It keeps at most half of the volume free for this.

@@ -61,6 +61,7 @@ pub(super) struct Health {
     pub(super) members: Vec<ListedMember>,
     pub(super) can_lose_voter: Option<bool>,
     pub(super) is_superseded: Option<bool>,
+    pub(super) last_backup_seconds: Option<u64>,
     pub(super) snapshot_room_bytes: Option<u64>,
     pub(super) snapshot_size_bytes: Option<u64>,
     pub(super) shards: Option<ShardCounts>,
@@ -82,6 +83,11 @@ impl Health {
                 "raftring_member_superseded",
                 "1 if this member has heard that its cluster was recovered elsewhere.",
                 self.is_superseded.map(u64::from),
+            ),
+            (
+                "raftring_member_last_backup_timestamp_seconds",
+                "When `raftring-ctl` last saved a whole backup, in seconds since 1970.",
+                self.last_backup_seconds,
             ),
             (
                 "raftring_member_snapshot_room_bytes",

@@ -139,6 +139,12 @@ impl MemberMetrics {
         self.0.totals.health.lock().is_superseded = Some(is_superseded);
     }
 
+    /// Sets the time of the last whole backup, in seconds since 1970.
+    #[doc(hidden)]
+    pub fn report_last_backup(&self, seconds: u64) {
+        self.0.totals.health.lock().last_backup_seconds = Some(seconds);
+    }
+
     /// Replaces the problems that the member knows of. Each item is the kind of one problem, such as `broken_link`.
     pub fn report_problems(&self, kinds: impl IntoIterator<Item = &'static str>) {
         let mut health = self.0.totals.health.lock();

@@ -34,9 +34,9 @@ step_member_simulator() {
     step "building the member's simulator" without_warnings build_member_simulator || return
     step "properties of the member" run_member_simulator --skip sim::
     simulate_members members 100 sim:: --skip sim::shards:: --skip ::late::
-    simulate_members shards 40 sim::shards:: --skip ::repairs:: --skip ::verdicts:: --skip ::late::
+    simulate_members shards 40 sim::shards:: --skip ::repairs:: --skip ::verdicts:: --skip ::late:: --skip ::outages::
     simulate_members repairs 20 sim::shards::repairs:: sim::shards::verdicts::
-    simulate_members "late members" 5 ::late::
+    simulate_members "late members" 5 ::late:: ::outages::
 }
 
 step_simulations() {

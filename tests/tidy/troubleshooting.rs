@@ -26,7 +26,7 @@ const INDIRECT: [(&str, &str, &str); 8] = [
     ("group/node/calls.rs", "Warning::Behind", "the state machine is too far behind the log"),
     ("group/node/calls.rs", "Warning::NoLink", "this member has no link to the leader"),
     ("group/warnings.rs", "text()", "the disk hangs: a probe has waited for"),
-    ("system/meter.rs", "problem", "both run, but connections between them fail"),
+    ("system/meter.rs", "problem", "both run, but connections between them fail or are slow"),
 ];
 
 /// Further calls and functions whose messages the page must all quote.
@@ -34,7 +34,7 @@ const MESSAGES: [(&str, &str); 11] = [
     ("member/src/diagnosis.rs", "Diagnosis::new("),
     ("member/src/io_cure.rs", "fn disk_cure("),
     ("member/src/cluster/discovery.rs", "fn decide("),
-    ("member/src/group/obstacle.rs", "Diagnosis::new("),
+    ("member/src/group/status/obstacle.rs", "Diagnosis::new("),
     ("member/ctl/src/shard_health.rs", "fn notes("),
     ("member/ctl/src/shard_health.rs", "fn problems("),
     ("member/ctl/src/status.rs", "fn notes("),

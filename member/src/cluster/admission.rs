@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::progress::{Patience, WAIT_MAX};
-use crate::group::view::View;
+use crate::group::status::view::View;
 use crate::wire::hello::{Hello, Hellos, Identity};
 use crate::wire::version::check_app_version;
 use crate::{Config, Failure};

@@ -1,6 +1,6 @@
 //! Whether a member with data may start at the URL in its settings.
 //!
-//! The member's own log may lack a [URL change](crate::group::url_changes) that was requested while the member was down. So the
+//! The member's own log may lack a [URL change](crate::group::membership::url_changes) that was requested while the member was down. So the
 //! member asks the others, and believes the report with the most URL changes. The responses also reveal a member that runs from a
 //! second copy of the directory, or that has changed its URL again.
 

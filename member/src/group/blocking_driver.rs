@@ -11,10 +11,10 @@ use raft::RawNode;
 use raft::eraftpb::Message;
 use raftring::metrics::MemberMetrics;
 
-use super::log::Log;
 use super::ports::{Driver, OwnDisk};
-use super::view::View;
 use crate::apply::work::Work;
+use crate::group::status::view::View;
+use crate::group::storage::log::Log;
 use crate::snapshot::base::MemberBase;
 use crate::snapshot::checkpoint::{Checkpoint, SnapshotMeta};
 use crate::wal::manifest::Manifest;

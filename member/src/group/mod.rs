@@ -1,53 +1,43 @@
 //! One Raft group, without I/O: all outputs go to a [`Driver`](ports::Driver), and time is an argument.
 //!
-//! `node` does the wiring. Each other part owns its state, reads the [`RaftState`](raft_state::RaftState), and returns decisions.
+//! [`node`] does the wiring. Each other part owns its state, reads the [`RaftState`](raft_state::RaftState), and returns decisions.
+//! Each directory lists its own modules.
+//!
+//! | module | job |
+//! |---|---|
+//! | [`calls`] | takes writes and reads to their answers |
+//! | [`membership`] | changes the members and their versions |
+//! | [`storage`] | decides on the log, checkpoints and snapshots |
+//! | [`leadership`] | decides when a leadership moves, and where |
+//! | [`delay`] | measures how long calls would wait for this member, and judges its links |
+//! | [`health`] | finds out how well the node works, and compares the voters |
+//! | [`status`] | says what other threads and the application see |
+//! | [`history`] | keeps the events for operators |
+//! | [`stop`] | stops the node gracefully |
+//! | [`raft_state`], [`peers`] | have the state that all parts read |
+//! | [`ports`], [`time`] | define the node's inputs and outputs |
+//! | [`validate`] | checks a message before raft-rs gets it |
+//! | [`expectation`] | lets a driver skip turns that would have no effect |
+//! | [`blocking_driver`] | carries out the outputs of a `Member` |
+//! | [`warnings`] | limits how often a trouble is logged |
 
-mod app_versions;
-mod backups;
-pub(crate) mod batch_outcome;
 pub(crate) mod blocking_driver;
-mod catch_up;
-mod changes;
-mod checkpoints;
-pub(crate) mod clock;
-mod conf_change_checks;
-pub(crate) mod conf_change_requests;
+pub(crate) mod calls;
 pub(crate) mod delay;
-mod disk_probes;
-mod election_order;
 pub(crate) mod expectation;
-mod health;
+pub(crate) mod health;
 pub(crate) mod history;
-mod impairment;
 mod leadership;
-pub(crate) mod log;
+pub(crate) mod membership;
 pub(crate) mod node;
-pub(crate) mod obstacle;
 mod peers;
-pub(crate) mod placement;
 pub(crate) mod ports;
-pub(crate) mod problem;
 pub(crate) mod raft_state;
-pub(crate) mod read_rounds;
-pub(crate) mod readiness;
-pub(crate) mod reads;
 #[cfg(test)]
 mod released_0_6;
-pub(crate) mod resource_limits;
-pub(crate) mod shared_reads;
-mod slow_members;
-pub(crate) mod state_watch;
 pub(crate) mod status;
 mod stop;
-pub(crate) mod submitter;
+pub(crate) mod storage;
 pub(crate) mod time;
-mod timeouts;
-mod trickle;
-mod url_changes;
 mod validate;
-pub(crate) mod view;
-pub(crate) mod waits;
 mod warnings;
-mod window;
-mod wish;
-pub(crate) mod writes;

@@ -26,31 +26,31 @@ use std::time::Duration;
 use raftring::raft_rs::{self, Failover, Mail, Saves, Ticker};
 
 use self::snapshots::Snapshots;
-use super::app_versions::{AppVersions, Hold};
-use super::catch_up;
-use super::changes::{self, Admissions};
-use super::clock::Clock;
-use super::conf_change_requests::ConfChangeRequests;
-use super::election_order;
-use super::health::{self, NodeHealthTracker};
 use super::leadership::{Followers, Leadership};
-use super::placement::Placement;
 use super::ports::{Driver, Input, Ports};
 use super::raft_state::{RaftState, StartLog};
-use super::readiness::ReadinessTracker;
-use super::shared_reads::SharedReads;
-use super::state_watch::StateWatch;
 use super::stop::Stop;
 use super::time::Now;
-use super::timeouts::Timeouts;
-use super::trickle::Trickle;
-use super::url_changes::{self, Arrivals};
-use super::waits::Waits;
 use super::warnings::Warning;
-use super::window::Window;
-use super::writes::Writes;
 use crate::apply::work::{Caller, Report, Work};
 use crate::error::lock;
+use crate::group::calls::clock::Clock;
+use crate::group::calls::shared_reads::SharedReads;
+use crate::group::calls::timeouts::Timeouts;
+use crate::group::calls::waits::Waits;
+use crate::group::calls::window::Window;
+use crate::group::calls::writes::Writes;
+use crate::group::health::readiness::ReadinessTracker;
+use crate::group::health::state_watch::StateWatch;
+use crate::group::health::tracker::{self, NodeHealthTracker};
+use crate::group::leadership::election_order;
+use crate::group::leadership::trickle::Trickle;
+use crate::group::membership::app_versions::{AppVersions, Hold};
+use crate::group::membership::changes::{self, Admissions};
+use crate::group::membership::conf_change_requests::ConfChangeRequests;
+use crate::group::membership::placement::Placement;
+use crate::group::membership::url_changes::{self, Arrivals};
+use crate::group::storage::catch_up;
 use crate::limits::RECENT_TICKS;
 use crate::rules::Rule;
 use crate::wal::segments::{Done, Job};
@@ -71,7 +71,7 @@ pub(crate) struct Node<S: StateMachine> {
     // The calls that wait at this node.
     writes: Writes<S::Answer>,
     window: Window,
-    /// For how many ticks in a row the shard has been [full](health::is_shard_full).
+    /// For how many ticks in a row the shard has been [full](tracker::is_shard_full).
     full_ticks: usize,
     shared_reads: Arc<Mutex<SharedReads<S>>>,
     /// The term and the index in the last MsgReadIndexResp. The entry with both is committed.
@@ -94,7 +94,7 @@ pub(crate) struct Node<S: StateMachine> {
     // The membership and its health.
     admissions: Admissions,
     app_versions: AppVersions,
-    /// [`takes_holds`](super::app_versions::takes_holds) at the last view. It looks at every member, which is too slow for each turn.
+    /// [`takes_holds`](crate::group::membership::app_versions::takes_holds) at the last view. It looks at every member, which is too slow for each turn.
     takes_holds: bool,
     arrivals: Arrivals,
     placement: Placement,
@@ -355,7 +355,7 @@ impl<S: StateMachine> Node<S> {
         raft_rs::tick(self)?;
         self.state.ticks += 1;
         self.clock.tick(self.state.tick);
-        self.full_ticks = if health::is_shard_full(&self.state) { self.full_ticks + 1 } else { 0 };
+        self.full_ticks = if tracker::is_shard_full(&self.state) { self.full_ticks + 1 } else { 0 };
         self.time_out_calls();
         self.state.peers.tick();
         self.snapshots.tick(&mut self.state, &mut *self.driver);

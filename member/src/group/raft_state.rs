@@ -7,13 +7,13 @@ use std::time::Duration;
 use raft::{RawNode, StateRole};
 use raftring::raftpb::ConfChangeType;
 
-use super::log::Log;
 use super::peers::{Peers, Reporting};
-use super::resource_limits::{ResourceLimits, UNCOMMITTED_BYTES_MAX};
 use super::time::Now;
 use super::warnings::{Warning, Warnings};
-use super::wish::Wish;
 use crate::apply::progress::{Position, Progress};
+use crate::group::leadership::wish::Wish;
+use crate::group::storage::log::Log;
+use crate::group::storage::resource_limits::{ResourceLimits, UNCOMMITTED_BYTES_MAX};
 use crate::limits::{ELECTION_TICKS, limits};
 use crate::rules::Rule;
 use crate::snapshot::base::MemberBase;
@@ -36,7 +36,7 @@ pub(crate) struct StartLog {
 
 /// What a part has decided that raft must do.
 #[derive(Debug, PartialEq)]
-pub(super) enum Action {
+pub(crate) enum Action {
     /// Asks the owner of the [leadership](super::leadership) to move it.
     MoveLeadership(Wish),
     /// Asks for pre-votes.
@@ -63,7 +63,7 @@ pub(super) struct Indexes {
     pub(super) applied: u64,
 }
 
-pub(super) struct RaftState {
+pub(crate) struct RaftState {
     pub(super) raft: RawNode<Log>,
     /// The last entry in the applier's queue. It never decreases, and lies between `progress` and raft's commit index.
     pub(super) applied: Position,

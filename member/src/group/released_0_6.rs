@@ -6,12 +6,13 @@ use std::time::Duration;
 use raft::eraftpb;
 use serde_json::json;
 
+use super::health::readiness::Readiness;
 use super::history::History;
 use super::history::observer::Observer;
-use super::read_rounds::state_term;
 use super::time::Now;
-use super::view::View;
 use crate::Problem;
+use crate::group::calls::read_rounds::state_term;
+use crate::group::status::view::View;
 use crate::wire::membership::MemberInfo;
 
 const A: &str = "http://a:1";
@@ -26,10 +27,10 @@ fn a_follower_states_its_term_in_the_log_term_of_its_read_index() {
 /// With other subjects, a leader would end the stored conditions and begin them again: each member would leave and join.
 #[test]
 fn the_conditions_of_a_member_keep_their_subjects() {
-    let mut view = View::default();
+    let mut view = View { leader: 29, readiness: Readiness::CaughtUp, ..View::default() };
     let member = MemberInfo { url: A.to_owned(), ..MemberInfo::default() };
     Arc::make_mut(&mut view.membership).members.insert(29, member);
-    let mut observer = Observer::new(Duration::from_secs(1));
+    let mut observer = Observer::new(29, A, Duration::from_secs(1));
     let mut review_at = |seconds| {
         let now = Now { wall: 0, elapsed: Duration::from_secs(seconds) };
         observer.review(&view, |_| Duration::MAX, &History::default(), now)

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::raft_state::Action;
-use super::wish::Cause;
+use crate::group::leadership::wish::Cause;
 use crate::rules::Rule;
 
 /// The phases of a stop, in their order. None is skipped.

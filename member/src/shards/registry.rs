@@ -18,7 +18,7 @@ use raftring::metrics::WorkMetrics;
 
 use crate::error::lock;
 use crate::group::delay::{DelayMeter, SharedMeter};
-use crate::group::view::View;
+use crate::group::status::view::View;
 use crate::pending::Calls;
 use crate::shards::health::member_reports::{LastReports, MemberReports};
 use crate::shards::storage::budget::Budget;

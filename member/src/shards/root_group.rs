@@ -2,7 +2,7 @@
 
 use super::root_state::Root;
 use crate::group::ports::Input;
-use crate::group::view::View;
+use crate::group::status::view::View;
 use crate::pending::Reply;
 
 /// This member's node in the root group. No method waits.

@@ -13,7 +13,7 @@ use super::registry::ReplicaRegistry;
 use super::root_state::Root;
 use super::table::Table;
 use crate::error::lock;
-use crate::group::view::View;
+use crate::group::status::view::View;
 use crate::shards::calls::relay_server::Incoming;
 use crate::shards::control::edits::Edit;
 use crate::shards::health::cluster_view::ClusterView;

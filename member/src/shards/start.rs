@@ -14,7 +14,7 @@ use super::registry::ReplicaRegistry;
 use super::router::Router;
 use crate::disk::Dir;
 use crate::error::catching;
-use crate::group::view::View;
+use crate::group::status::view::View;
 use crate::shards::health::cluster_view::awaited;
 use crate::shards::storage::files::{self, Files};
 use crate::shards::storage::replica_keys::PublishedKeys;

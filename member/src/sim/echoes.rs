@@ -3,19 +3,18 @@
 //! These events are most of a run, and they touch only the meter. So no check follows them.
 
 use bytes::Bytes;
-use raftring::RequestError;
+use raftring::{Priority, RequestError};
 
 use super::cluster::Cluster;
 use super::world::{Event, SECOND, World};
 use crate::error::lock;
-use crate::group::delay::{ECHO_TIMEOUT, Round};
+use crate::group::delay::ECHO_TIMEOUT;
 use crate::wire::echo::EchoRequest;
 
 pub(super) enum MeterEvent {
     Tick,
     Request(Echo, Bytes),
-    /// The outcome of the echo to the member with this id.
-    Outcome(u64, Result<Bytes, RequestError>),
+    Outcome(Echo, Result<Bytes, RequestError>),
 }
 
 #[derive(Clone, Copy)]
@@ -25,6 +24,7 @@ pub(super) struct Echo {
     life: u64,
     /// The id of the member that gets it.
     receiver: u64,
+    priority: Priority,
     deadline: u64,
 }
 
@@ -45,12 +45,12 @@ impl<C: Cluster> World<'_, C> {
             MeterEvent::Request(echo, body) => {
                 let request = EchoRequest::of_bytes(&body).expect("an echo");
                 let response = lock(&self.process(at).meter).respond(request);
-                let arrival = self.carry_echo(at, echo.sender, &response).unwrap_or(u64::MAX);
+                let arrival = self.carry_echo(at, echo.sender, echo.priority, &response).unwrap_or(u64::MAX);
                 self.end_echo(echo, arrival, Ok(response));
             }
-            MeterEvent::Outcome(member, outcome) => {
+            MeterEvent::Outcome(echo, outcome) => {
                 let now = self.elapsed();
-                lock(&self.process(at).meter).note_echo(member, outcome, now);
+                lock(&self.process(at).meter).end_echo((echo.receiver, echo.priority), outcome, now);
             }
         }
     }
@@ -60,20 +60,20 @@ impl<C: Cluster> World<'_, C> {
         let process = self.process(at);
         let due = process.meter_ticker.deadline();
         if process.meter_ticker.take_tick(now) {
-            let Round { request, members } = lock(&process.meter).tick(due, now);
-            for member in members {
-                self.send_echo(at, member, &request);
+            let (request, echoes) = lock(&process.meter).tick(due, now);
+            for (member, priority) in echoes {
+                self.send_echo(at, member, priority, &request);
             }
         }
         let next = self.process(at).meter_ticker.deadline().as_nanos().div_ceil(1_000) as u64;
         self.schedule(next, at, Event::Meter(MeterEvent::Tick));
     }
 
-    fn send_echo(&mut self, at: usize, receiver: u64, request: &Bytes) {
+    fn send_echo(&mut self, at: usize, receiver: u64, priority: Priority, request: &Bytes) {
         let deadline = self.now + ECHO_TIMEOUT.as_micros() as u64;
-        let echo = Echo { sender: at, life: self.machines[at].life, receiver, deadline };
+        let echo = Echo { sender: at, life: self.machines[at].life, receiver, priority, deadline };
         let to = self.machine_of(receiver).filter(|_| self.now >= self.machines[at].no_link_until);
-        match to.and_then(|to| Some((to, self.carry_echo(at, to, request)?))) {
+        match to.and_then(|to| Some((to, self.carry_echo(at, to, priority, request)?))) {
             None => self.end_echo(echo, self.now, Err(RequestError::NoLink)),
             Some((to, time)) if time < deadline => {
                 self.schedule(time, to, Event::Meter(MeterEvent::Request(echo, request.clone())));
@@ -86,7 +86,7 @@ impl<C: Cluster> World<'_, C> {
     fn end_echo(&mut self, echo: Echo, time: u64, outcome: Result<Bytes, RequestError>) {
         if self.machines[echo.sender].life == echo.life {
             let outcome = if time <= echo.deadline { outcome } else { Err(RequestError::Timeout) };
-            let event = Event::Meter(MeterEvent::Outcome(echo.receiver, outcome));
+            let event = Event::Meter(MeterEvent::Outcome(echo, outcome));
             self.schedule(time.min(echo.deadline).max(self.now), echo.sender, event);
         }
     }

@@ -63,6 +63,8 @@ pub(super) struct Machine<C: Cluster> {
     pub(super) applier_until: u64,
     /// The time that the state machine takes for a write.
     pub(super) apply_time: u64,
+    /// The time that the state machine of a shard takes for a query.
+    pub(super) query_time: u64,
     /// A frozen view that is due before this time is never saved.
     pub(super) copy_until: u64,
     /// Only the thread that reads and truncates the log hangs.
@@ -105,6 +107,7 @@ impl<C: Cluster> Machine<C> {
             raft_thread_until: 0,
             applier_until: 0,
             apply_time: 0,
+            query_time: 0,
             copy_until: 0,
             jobs_until: 0,
             job_disk_wait: 0,

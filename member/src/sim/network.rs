@@ -9,22 +9,22 @@ use prost::Message as _;
 use raft::eraftpb;
 use raftring::raft_rs::from_raft_rs;
 use raftring::raftpb::MessageType;
-use raftring::{MemberId, Message, RequestError, SnapshotStatus};
+use raftring::{MemberId, Message, Priority, RequestError, SnapshotStatus};
 
 use super::cluster::Cluster;
 use super::devices::Output;
 use super::machine::Machine;
-use super::tcp::Tcp;
+use super::tcp::{Kind, Tcp};
 use super::threads::GroupThread;
 use super::world::{Event, MS, SECOND, World};
 use super::{Broken, SimDir};
 use crate::apply::work::Read;
 use crate::disk::{Checksum, check_room};
 use crate::error::lock;
-use crate::group::batch_outcome::{BATCH_TIMEOUT, outcome_of, outcome_of_unsent};
+use crate::group::calls::batch_outcome::{BATCH_TIMEOUT, outcome_of, outcome_of_unsent};
+use crate::group::calls::read_rounds::is_for_reads;
+use crate::group::calls::reads::Reader;
 use crate::group::ports::Input;
-use crate::group::read_rounds::is_for_reads;
-use crate::group::reads::Reader;
 use crate::shards::router::Respond;
 use crate::snapshot::snapshot_file;
 use crate::url;
@@ -60,7 +60,7 @@ pub(super) struct Network {
     /// The machine whose links lose large packets.
     pub(super) black_hole: Option<usize>,
     /// When each link that has lost a large packet times out.
-    stalls: BTreeMap<(usize, usize), Vec<u64>>,
+    stalls: BTreeMap<(usize, usize), u64>,
     /// No packet of this shard reaches or leaves this machine until a time.
     pub(super) shard_cuts: BTreeMap<(usize, u16), u64>,
     /// The time that a report takes on each of these links, on top of its link's time.
@@ -123,16 +123,12 @@ impl Network {
         if matches!(packet, Packet::Message { file: Some(_), .. }) {
             return true;
         }
-        let timeouts = self.stalls.entry((from, to)).or_default();
-        let is_stalled = timeouts.last().is_some_and(|time| now < *time);
+        let timeout = self.stalls.entry((from, to)).or_default();
+        let is_stalled = now < *timeout;
         if !is_stalled && bytes > SMALL_BYTES_MAX {
-            timeouts.push(now + READ_TIMEOUT);
+            *timeout = now + READ_TIMEOUT;
         }
         is_stalled || bytes > SMALL_BYTES_MAX
-    }
-
-    pub(super) fn read_timeouts(&self, from: usize, to: usize, now: u64) -> u64 {
-        self.stalls.get(&(from, to)).map_or(0, |times| times.partition_point(|time| *time <= now) as u64)
     }
 
     /// The time by which the packets of shards that were sent on this link have arrived.
@@ -167,8 +163,8 @@ pub(super) enum Traffic {
     Shard(u16),
     /// Reports are like the requests of shards, but take the link for small messages.
     Report,
-    /// Echoes wait behind the packets of shards.
-    Echo,
+    /// Echoes with the bulk priority wait behind the packets of shards.
+    Echo(Priority),
 }
 
 #[derive(Clone)]
@@ -246,7 +242,7 @@ impl Packet {
             Self::Message { file: Some(file), .. } => Some(file.len()),
             Self::Message { message, .. } => message.is(MessageType::MsgApp).then(|| message.encoded_len()),
             Self::Request(request, body) => (request.traffic != Traffic::Report).then_some(body.len()),
-            Self::Response(..) => Some(0),
+            Self::Response(request, _) => (request.traffic != Traffic::Echo(Priority::Urgent)).then_some(0),
         }
     }
 
@@ -385,8 +381,14 @@ impl<C: Cluster> World<'_, C> {
     }
 
     /// Returns when an echo or its response arrives, unless the link is down. TCP repeats it after a random loss.
-    pub(super) fn carry_echo(&mut self, from: usize, to: usize, body: &Bytes) -> Option<u64> {
-        let request = Request { number: 0, sender: 0, traffic: Traffic::Echo };
+    pub(super) fn carry_echo(
+        &mut self,
+        from: usize,
+        to: usize,
+        priority: Priority,
+        body: &Bytes,
+    ) -> Option<u64> {
+        let request = Request { number: 0, sender: 0, traffic: Traffic::Echo(priority) };
         let packet = Packet::Response(request, Ok(body.clone()));
         let is_up = !self.is_cut(from, to) && self.are_connected(from, to) && self.are_peers(from, to);
         (is_up && !self.network.swallows(from, to, &packet, self.now))
@@ -432,8 +434,13 @@ impl<C: Cluster> World<'_, C> {
 
     fn arrival_time(&mut self, from: usize, to: usize, packet: &Packet) -> u64 {
         if let Some(mut tcp) = self.network.tcp.take() {
-            let (is_bulk, now) = (packet.bulk_bytes().is_some(), self.now);
-            let time = tcp.send((from, to), is_bulk, packet.bytes() as u64, now, |end| self.random(end));
+            let now = self.now;
+            let kind = match packet {
+                Packet::Message { file: Some(_), .. } => Kind::Snapshot,
+                _ if packet.bulk_bytes().is_some() => Kind::Bulk,
+                _ => Kind::Urgent,
+            };
+            let time = tcp.send((from, to), kind, packet.bytes() as u64, now, |end| self.random(end));
             self.network.tcp = Some(tcp);
             return time;
         }
@@ -451,7 +458,7 @@ impl<C: Cluster> World<'_, C> {
         let time = time + delay.unwrap_or(&0);
         let last = &mut self.network.last_arrivals[from][to][usize::from(traffic == Traffic::Report)];
         match packet {
-            _ if traffic == Traffic::Group => time,
+            _ if matches!(traffic, Traffic::Group | Traffic::Echo(Priority::Urgent)) => time,
             // A snapshot has its own connection.
             Packet::Message { file: Some(_), .. } => time + self.network.shard_snapshot_time,
             _ => {
@@ -544,7 +551,7 @@ impl<C: Cluster> World<'_, C> {
         match traffic {
             Traffic::Group => true,
             Traffic::Shard(shard) if is_cut(from, shard) || is_cut(to, shard) => false,
-            Traffic::Shard(_) | Traffic::Report | Traffic::Echo => self.are_peers(from, to),
+            Traffic::Shard(_) | Traffic::Report | Traffic::Echo(_) => self.are_peers(from, to),
         }
     }
 

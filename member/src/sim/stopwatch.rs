@@ -1,11 +1,11 @@
-//! Times the writes that begin while it runs.
+//! Times the calls that begin while it runs.
 
 use std::collections::BTreeMap;
 
 #[derive(Default)]
 pub(super) struct Stopwatch {
     pub(super) is_running: bool,
-    /// When each open write began, by its id.
+    /// When each open call began, by its id.
     open: BTreeMap<u64, u64>,
     times: Vec<u64>,
     failed: usize,
@@ -13,7 +13,7 @@ pub(super) struct Stopwatch {
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Figures {
-    /// The writes that were refused, have an unknown outcome, or were not answered.
+    /// The calls that were refused, have an unknown outcome, or were not answered.
     pub(super) failed: usize,
     pub(super) p99: u64,
 }
@@ -32,7 +32,7 @@ impl Stopwatch {
         }
     }
 
-    pub(super) fn has_open_writes(&self) -> bool {
+    pub(super) fn has_open_calls(&self) -> bool {
         !self.open.is_empty()
     }
 

@@ -13,8 +13,8 @@ use super::world::{Event, FOR_EVER, Handled, MS, SECOND, World, mix};
 use crate::apply::applier::Outcome;
 use crate::apply::work::{Report, Work};
 use crate::error::lock;
-use crate::group::log::Log;
 use crate::group::ports::Input;
+use crate::group::storage::log::Log;
 use crate::limits::{ELECTION_TICKS, limits};
 use crate::wal::segments::{Done, Job};
 

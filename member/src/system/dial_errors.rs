@@ -7,8 +7,8 @@ use raftring::{DialError, Direction, Event};
 
 use crate::Problem;
 use crate::error::lock;
-use crate::group::problem::Detail;
-use crate::group::view::View;
+use crate::group::status::problem::Detail;
+use crate::group::status::view::View;
 use crate::wire::report::short_cause;
 
 /// The errors by the ids of the peers, each until a dial succeeds.

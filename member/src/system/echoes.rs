@@ -5,10 +5,10 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::{Duration, Instant};
 
-use raftring::{Response, StreamKind, Transport};
+use raftring::{Response, Transport};
 
 use crate::error::lock;
-use crate::group::delay::{ECHO_TIMEOUT, Round, SharedMeter};
+use crate::group::delay::{ECHO_TIMEOUT, Echo, SharedMeter};
 
 /// The meter of a member, with the time from which its clock counts.
 #[derive(Clone)]
@@ -20,14 +20,14 @@ pub(super) struct Echoes {
 impl Echoes {
     /// Gives the meter the tick that was due at this time.
     pub(super) fn tick(&self, transport: &Transport, due: Duration) {
-        let Round { request, members } = lock(&self.meter).tick(due, self.began.elapsed());
-        for member in members {
-            match transport.request(member, StreamKind::Msgapp, request.clone(), ECHO_TIMEOUT) {
+        let (request, echoes) = lock(&self.meter).tick(due, self.began.elapsed());
+        for echo @ (member, priority) in echoes {
+            match transport.request(member, priority.into(), request.clone(), ECHO_TIMEOUT) {
                 Ok(response) => {
-                    Arc::new(Awaited { echoes: self.clone(), member, response: Mutex::new(Some(response)) })
+                    Arc::new(Awaited { echoes: self.clone(), echo, response: Mutex::new(Some(response)) })
                         .wake();
                 }
-                Err(error) => lock(&self.meter).note_echo(member, Err(error), self.began.elapsed()),
+                Err(error) => lock(&self.meter).end_echo(echo, Err(error), self.began.elapsed()),
             }
         }
     }
@@ -36,7 +36,7 @@ impl Echoes {
 /// Polls a response on the thread that wakes it.
 struct Awaited {
     echoes: Echoes,
-    member: u64,
+    echo: Echo,
     response: Mutex<Option<Response>>,
 }
 
@@ -47,7 +47,7 @@ impl Wake for Awaited {
         let polled = response.as_mut().map(|it| Pin::new(it).poll(&mut Context::from_waker(&waker)));
         if let Some(Poll::Ready(outcome)) = polled {
             *response = None;
-            lock(&self.echoes.meter).note_echo(self.member, outcome, self.echoes.began.elapsed());
+            lock(&self.echoes.meter).end_echo(self.echo, outcome, self.echoes.began.elapsed());
         }
     }
 }

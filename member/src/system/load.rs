@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::group::view::View;
+use crate::group::status::view::View;
 use crate::stopwatch::WorkDone;
 
 #[derive(Clone, Default)]

@@ -9,8 +9,9 @@ use raftring::{MemberId, SnapshotHandle, Transport};
 use super::load::Load;
 use super::shared::Shared;
 use crate::error::lock;
-use crate::group::obstacle::MoveObstacle;
-use crate::group::view::{ShardHealth, View};
+use crate::group::status::obstacle::MoveObstacle;
+use crate::group::status::view::{ShardHealth, View};
+use crate::rules::Rule;
 use crate::stopwatch::WorkDone;
 use crate::{Problem, StateMachine};
 
@@ -23,6 +24,9 @@ const PROBLEM_MEMORY: Duration = Duration::from_secs(60);
 /// The shards are summed up after this many ticks, because that visits every replica.
 const SUM_TICKS: u32 = 5;
 
+/// A member that has yielded may get no further queries. Until it does, its last ones count for up to this many ticks.
+const SUSPECT_QUERY_TICKS: u32 = 300;
+
 #[derive(Default)]
 pub(super) struct Meter {
     /// The snapshots that are being sent.
@@ -34,17 +38,17 @@ pub(super) struct Meter {
     /// The last sum of the shards, and when the next one is due.
     shard_load: Load,
     next_sum: Duration,
-    /// What the state machines had done at the last report with new writes.
+    /// What the state machines had done at the last reports with new writes, and with new queries.
     timed: WorkDone,
+    query_time: Duration,
+    query_time_until: Duration,
 }
 
 impl Meter {
     pub(super) fn report<S: StateMachine>(&mut self, transport: &Transport, view: &View, shared: &Shared<S>) {
         self.transfers.retain(|transfer| transfer.outcome().is_none());
         let load = self.load(view, shared);
-        if let Some(took) = self.time_of_write(load.done) {
-            lock(&shared.meter).note_apply(took);
-        }
+        self.time_calls(load.done, view, shared);
         shared.work.report(levels_of(&load, shared));
         let mut storage = MemberStorage::default();
         storage.log_bytes = view.log_bytes;
@@ -79,12 +83,30 @@ impl Meter {
         }
     }
 
-    /// The mean time that the latest writes have taken in `apply`, if there are new ones.
-    fn time_of_write(&mut self, done: WorkDone) -> Option<Duration> {
-        let writes = u32::try_from(done.writes.saturating_sub(self.timed.writes)).unwrap_or(u32::MAX);
-        let mean = done.apply_time.saturating_sub(self.timed.apply_time).checked_div(writes)?;
-        self.timed = done;
-        Some(mean)
+    /// Gives the delay meter the mean times of the latest writes and queries.
+    fn time_calls<S: StateMachine>(&mut self, done: WorkDone, view: &View, shared: &Shared<S>) {
+        let mut new = WorkDone::default();
+        new.add_change(self.timed, done);
+        let mean = |time: Duration, count: u64| time.checked_div(u32::try_from(count).ok()?);
+        let mut meter = lock(&shared.meter);
+        if let Some(took) = mean(new.apply_time, new.writes) {
+            meter.note_apply(took);
+            self.timed.writes = done.writes;
+            self.timed.apply_time = done.apply_time;
+        }
+        if let Some(took) = mean(new.read_time, new.reads) {
+            // The shards are summed up only every few ticks, so each query counts for one of the next ticks.
+            let ticks =
+                if meter.is_suspect() { SUSPECT_QUERY_TICKS } else { new.reads.min(SUM_TICKS.into()) as u32 };
+            self.query_time = took;
+            self.query_time_until = view.time + view.tick * ticks;
+            self.timed.reads = done.reads;
+            self.timed.read_time = done.read_time;
+        }
+        // Only the leader of a spread shard serves the queries of other members.
+        if view.time < self.query_time_until && shared.config.is_spread() && Rule::QueryIsTimed.holds() {
+            meter.note_state_wait(self.query_time);
+        }
     }
 
     /// The state machine of a root group is not the application's, so only its backlog counts.

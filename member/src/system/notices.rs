@@ -19,7 +19,7 @@ use super::periodic::Periodic;
 use crate::Config;
 use crate::cluster::location::{REACH_INTERVAL, pending_moves};
 use crate::error::lock;
-use crate::group::view::View;
+use crate::group::status::view::View;
 use crate::wire::hello::{Hello, Identity, Notice};
 
 /// The time between two rounds of the leader's notices.

@@ -8,7 +8,7 @@ use super::shared::Shared;
 use crate::StateMachine;
 use crate::apply::work::Read;
 use crate::error::lock;
-use crate::group::read_rounds::is_for_reads;
+use crate::group::calls::read_rounds::is_for_reads;
 
 impl<S: StateMachine> Shared<S> {
     /// Adds a read to a read round. Returns the read as the error if the raft thread must handle it instead.

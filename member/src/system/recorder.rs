@@ -4,25 +4,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use prost::Message as _;
-use raft::StateRole;
 
 use super::host::wall_clock;
 use super::periodic::Periodic;
 use super::shared::Shared;
 use crate::apply::work::Caller;
 use crate::error::lock;
+use crate::group::history::observer::REVIEW_TICKS;
 use crate::group::ports::Input;
-use crate::group::readiness::Readiness;
+use crate::group::status::view::View;
 use crate::group::time::Now;
-use crate::group::view::View;
 use crate::pending::Calls;
 use crate::stderr::NOTICE;
 use crate::wire::command::{Command, Kind};
 use crate::wire::history::{Change, Changes, EventKind};
 use crate::{Error, StateMachine};
-
-/// The history is reviewed after this many ticks, and so gets at most one write of this member in that time.
-const REVIEW_TICKS: u32 = 5;
 
 /// The most events that are logged after one review.
 const LINES_MAX: usize = 256;
@@ -41,7 +37,7 @@ pub(super) struct Recorder {
 impl Recorder {
     pub(super) fn new<S: StateMachine>(shared: &Shared<S>) -> Self {
         let started_at = wall_clock();
-        lock(&shared.observer).note_start(&shared.identity.url, started_at);
+        lock(&shared.observer).note_start(started_at);
         Self {
             next_review: Duration::ZERO,
             proposals: Arc::default(),
@@ -69,8 +65,7 @@ impl Recorder {
     /// The answer is ignored, because the observer finds the changes again until the history has them.
     fn propose<S: StateMachine>(&self, changes: Changes, view: &View, shared: &Shared<S>) {
         // A write that cannot commit would delay a stop.
-        let has_majority = 2 * view.ready_voters.count_ones() as usize > view.membership.voters().count();
-        if !has_majority || !self.proposals.is_empty() {
+        if !view.has_ready_majority() || !self.proposals.is_empty() {
             return;
         }
         let write = changes.encode_to_vec();
@@ -104,15 +99,5 @@ fn find_changes<S: StateMachine>(view: &View, shared: &Shared<S>) -> Vec<Change>
     let now = Now { wall: wall_clock(), elapsed: view.time };
     let mut observer = lock(&shared.observer);
     let history = lock(&shared.history);
-    let mut changes = observer.unrecorded_notes(&history);
-    // A member that catches up sees past memberships.
-    if view.readiness != Readiness::Behind {
-        let silence_of = |member| lock(&shared.meter).silence_of(member);
-        // A follower observes too, so that it knows since when each condition holds once it leads.
-        let found = observer.review(view, silence_of, &history, now);
-        if shared.shard_hooks.is_none() || view.role == StateRole::Leader {
-            changes.extend(found);
-        }
-    }
-    changes
+    observer.review(view, |member| lock(&shared.meter).silence_of(member), &history, now)
 }

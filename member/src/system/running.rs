@@ -28,20 +28,21 @@ use crate::apply::work::{Caller, Work};
 use crate::cluster::open::{self, Start};
 use crate::error::{catching, lock};
 use crate::group::blocking_driver::BlockingDriver;
+use crate::group::calls::reads::Reader;
+use crate::group::calls::submitter::{SubmitTarget, Submitter};
+use crate::group::calls::waits::Wait;
 use crate::group::delay::DelayMeter;
 use crate::group::history::SharedHistory;
 use crate::group::history::observer::Observer;
 use crate::group::node::Node;
 use crate::group::ports::{Input, Ports};
-use crate::group::reads::Reader;
-use crate::group::submitter::{SubmitTarget, Submitter};
+use crate::group::status::view::View;
 use crate::group::time::Now;
-use crate::group::view::View;
-use crate::group::waits::Wait;
 use crate::pending::{self, Calls, Reply};
 use crate::snapshot::snapshot_file;
 use crate::wire::command::{Command, Kind};
 use crate::wire::hello::Identity;
+use crate::wire::history::EventKind;
 use crate::{
     ClientId, Config, Error, Failure, MEMBERS_MAX, Pending, Refusal, StartProgress, StateMachine, Status, url,
 };
@@ -143,16 +144,17 @@ impl<S: StateMachine> Running<S> {
     ) -> Result<Self, Failure> {
         let work = shard_hooks.as_ref().map_or_else(Arc::default, |hooks| hooks.work());
         let calls = Calls::with_metrics(&work);
+        let identity = start.log.manifest.base.identity.clone();
         let shared = Arc::new(Shared {
             submitter: Submitter::new(config.timeout, false, &work),
             work,
             history: shard_hooks.as_ref().map_or_else(Arc::default, |hooks| hooks.history()),
-            observer: Mutex::new(Observer::new(config.election_timeout)),
+            observer: Mutex::new(Observer::new(identity.id, &identity.url, config.election_timeout)),
             meter: shard_hooks
                 .as_ref()
                 .map_or_else(|| DelayMeter::shared(config.tick()), |hooks| hooks.meter()),
             config,
-            identity: start.log.manifest.base.identity.clone(),
+            identity,
             inbox: Arc::default(),
             shared_reads: Arc::default(),
             transport: Mutex::default(),
@@ -285,8 +287,8 @@ impl<S: StateMachine> Running<S> {
     }
 
     /// Adds the call of an operator to the history.
-    pub(crate) fn note_call(&self, origin: &str, call: &str) {
-        lock(&self.shared.observer).note_call(origin, call, wall_clock());
+    pub(crate) fn note_call(&self, kind: EventKind, origin: &str, what: &str) {
+        lock(&self.shared.observer).note_call(kind, origin, what, wall_clock());
     }
 
     /// The application's index of the last write that is applied.

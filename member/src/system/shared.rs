@@ -17,13 +17,13 @@ use super::load::Load;
 use super::status_waits::StatusWaits;
 use crate::apply::progress::Progress;
 use crate::error::{catching, lock};
+use crate::group::calls::shared_reads::SharedReads;
+use crate::group::calls::submitter::Submitter;
 use crate::group::delay::SharedMeter;
 use crate::group::history::SharedHistory;
 use crate::group::history::observer::Observer;
 use crate::group::ports::Input;
-use crate::group::shared_reads::SharedReads;
-use crate::group::submitter::Submitter;
-use crate::group::view::View;
+use crate::group::status::view::View;
 use crate::wire::hello::Identity;
 use crate::{Config, Failure, Pending, StateMachine, Status};
 

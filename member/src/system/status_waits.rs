@@ -99,7 +99,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::group::view::View;
+    use crate::group::status::view::View;
 
     fn status(term: u64) -> Status {
         Status::new("http://a:1", View { term, ..View::default() })

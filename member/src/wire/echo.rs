@@ -13,7 +13,7 @@ use crate::MEMBERS_MAX;
 const FORMAT: u8 = 0x83;
 
 /// The largest encoded response. One at all its limits is smaller.
-const RESPONSE_BYTES_MAX: usize = 256 + 8 * MEMBERS_MAX;
+const RESPONSE_BYTES_MAX: usize = 256 + 24 * MEMBERS_MAX;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct EchoRequest {
@@ -38,6 +38,15 @@ pub(crate) struct EchoResponse {
     /// For how long the sender has measured its waits.
     #[prost(uint64, tag = "5")]
     pub(crate) uptime_millis: u64,
+    /// The wait for each of the `doubted` members. Release 0.6.0 sends none of the fields from here on.
+    #[prost(uint32, repeated, tag = "6")]
+    pub(crate) doubted_millis: Vec<u32>,
+    /// The sender is late, or was late not long ago.
+    #[prost(bool, tag = "7")]
+    pub(crate) is_suspect: bool,
+    /// The members to which the sender sends snapshots, and then the sender too.
+    #[prost(fixed64, repeated, tag = "8")]
+    pub(crate) snapshot_ends: Vec<u64>,
 }
 
 /// One percentile of each kind of wait, in microseconds.
@@ -83,6 +92,16 @@ impl EchoRequest {
 }
 
 impl EchoResponse {
+    pub(crate) fn high(&self) -> Duration {
+        Duration::from_micros(self.high_micros.into())
+    }
+
+    /// What the sender's link to this member adds to a call.
+    pub(crate) fn wait_for(&self, member: u64) -> Duration {
+        let Some(at) = self.doubted.iter().position(|id| *id == member) else { return Duration::ZERO };
+        Duration::from_millis(self.doubted_millis.get(at).copied().unwrap_or(u32::MAX).into())
+    }
+
     pub(crate) fn to_bytes(&self) -> Bytes {
         [&[FORMAT][..], &self.encode_to_vec()].concat().into()
     }
@@ -101,9 +120,18 @@ mod tests {
     fn the_bytes_are_pinned() {
         assert_eq!(EchoRequest { is_urgent: true }.to_bytes(), b"\x83\x01"[..]);
         let usual = Waits { pauses: 1, syncs: 2, turns: 3, applies: 4, echoes: 5 };
-        let response = EchoResponse { start: 6, high_micros: 7, usual, doubted: vec![8], uptime_millis: 9 };
+        let response = EchoResponse {
+            start: 6,
+            high_micros: 7,
+            usual,
+            doubted: vec![8],
+            uptime_millis: 9,
+            doubted_millis: vec![10],
+            is_suspect: true,
+            snapshot_ends: vec![11],
+        };
         let bytes = b"\x83\x08\x06\x10\x07\x1a\x0a\x08\x01\x10\x02\x18\x03\x20\x04\x28\x05\
-                      \x22\x08\x08\0\0\0\0\0\0\0\x28\x09";
+                      \x22\x08\x08\0\0\0\0\0\0\0\x28\x09\x32\x01\x0a\x38\x01\x42\x08\x0b\0\0\0\0\0\0\0";
         assert_eq!(response.to_bytes(), bytes[..]);
         assert_eq!(EchoResponse::of_bytes(bytes), Some(response));
     }

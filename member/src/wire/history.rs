@@ -21,6 +21,9 @@ pub(crate) enum EventKind {
     MoveBegan = 9,
     MoveEnded = 10,
     MoveGivenUp = 11,
+    CallEnded = 12,
+    BackupSaved = 13,
+    Outage = 14,
 }
 
 impl EventKind {
@@ -38,6 +41,9 @@ impl EventKind {
             Self::MoveBegan => "move_began",
             Self::MoveEnded => "move_ended",
             Self::MoveGivenUp => "move_given_up",
+            Self::CallEnded => "call_ended",
+            Self::BackupSaved => "backup_saved",
+            Self::Outage => "outage",
         }
     }
 }

@@ -1,7 +1,5 @@
 //! What each member with shards reports to all other members about itself and its replicas, a few times in each election timeout.
 
-use std::time::Duration;
-
 use bytes::Bytes;
 use prost::Message as _;
 
@@ -70,7 +68,7 @@ pub(crate) struct MemberReport {
     /// The part of `room` that new replicas may take outside a repair. A member of release 0.4.0 sends none.
     #[prost(uint64, optional, tag = "15")]
     pub(crate) spare_room: Option<u64>,
-    /// The members whose reports the sender gets over a link that is not [unreliable](crate::shards::health::unreliable_links), in
+    /// The members whose reports the sender gets over a link that is not [broken](crate::shards::health::links), in
     /// the order of their ids. The list has the sender itself, unless it is of 0.4.0.
     #[prost(fixed64, repeated, tag = "16")]
     pub(crate) heard: Vec<u64>,
@@ -88,10 +86,10 @@ pub(crate) struct MemberReport {
     /// The sender's journal has finished no fsync for an election timeout. `is_troubled` is set too.
     #[prost(bool, tag = "21")]
     pub(crate) is_disk_hung: bool,
-    /// One of the sender's state machines [hangs](crate::group::state_watch).
+    /// One of the sender's state machines [hangs](crate::group::health::state_watch).
     #[prost(bool, tag = "22")]
     pub(crate) is_state_hung: bool,
-    /// The sender's usual [delay](crate::group::delay). Only release 0.5.0 does not send that in its echoes too.
+    /// The delay that releases 0.5.0 and 0.6.0 send. Without it, 0.5.0 does not compare its coarser measure with the sender's.
     #[prost(uint64, optional, tag = "23")]
     pub(crate) delay_micros: Option<u64>,
     #[prost(message, repeated, tag = "24")]
@@ -370,10 +368,6 @@ impl MemberReport {
     /// True while bytes of a snapshot have arrived at the sender, and the rest is on its way.
     pub(crate) fn receives_snapshot(&self) -> bool {
         self.stages.iter().any(|progress| progress.stage() == Stage::Receiving)
-    }
-
-    pub(crate) fn delay(&self) -> Option<Duration> {
-        self.delay_micros.map(Duration::from_micros)
     }
 
     pub(crate) fn to_request(&self) -> Bytes {

@@ -120,6 +120,10 @@ impl SharedDatabase for Database {
         fs::remove_dir_all(self.forest.dir.join(key.to_string()))
     }
 
+    fn size(&self, key: ReplicaKey) -> Option<u64> {
+        lock(&self.forest.trees).get(&key).map(|tree| tree.live_bytes())
+    }
+
     fn room_needed(&self) -> u64 {
         let largest = self.forest.each_tree().map(|tree| tree.table_bytes()).max().unwrap_or(0);
         largest + self.forest.each_tree().map(|tree| tree.memtable_bytes()).sum::<u64>()

@@ -7,6 +7,7 @@ pub(crate) mod detail;
 mod operation;
 mod operations;
 mod probes;
+mod records;
 mod report;
 mod settings;
 pub(super) mod shard_detail;

@@ -64,9 +64,18 @@ pub(super) fn full(message: &str) -> Answer {
 }
 
 /// Answers questions until the operation is closed, or has had none for `idle_max`. Neither cancels a membership change.
-pub(super) fn run(mut call: Underway, questions: &Receiver<Question>, idle_max: Duration) {
+/// `record` gets the outcome once. Returns false if the client has left before the outcome, or in the middle of a download.
+pub(super) fn run(
+    mut call: Underway,
+    questions: &Receiver<Question>,
+    idle_max: Duration,
+    record: impl FnOnce(&Value),
+) -> bool {
     let (outcome, mut download, first) = loop {
-        let Ok(question) = questions.recv_timeout(idle_max) else { return };
+        let Ok(question) = questions.recv_timeout(idle_max) else {
+            record(&outcome_of(&Error::Unknown));
+            return false;
+        };
         match call.wait() {
             Ok((outcome, backup)) => break (outcome, backup.map(Download::new), question),
             Err(still_running) => call = still_running,
@@ -76,6 +85,7 @@ pub(super) fn run(mut call: Underway, questions: &Receiver<Question>, idle_max: 
             Ask::Bytes { .. } => rejection(409, "the backup is not ready"),
         });
     };
+    record(&outcome);
     let later = std::iter::from_fn(|| questions.recv_timeout(idle_max).ok());
     for Question { ask, reply } in [first].into_iter().chain(later) {
         reply.answer(match (ask, &mut download) {
@@ -87,6 +97,7 @@ pub(super) fn run(mut call: Underway, questions: &Receiver<Question>, idle_max: 
             (Ask::Bytes { .. }, None) => rejection(409, "this operation has no backup"),
         });
     }
+    download.is_none_or(|it| outcome["bytes"] == it.start + it.chunk.len() as u64)
 }
 
 impl Underway {
@@ -256,7 +267,10 @@ mod tests {
     fn an_abandoned_operation_lets_go_of_its_backup() {
         let (sender, pending) = Pending::new(Error::Unknown);
         let (_questions, asked) = sync_channel(1);
-        run(Underway::Backup { pending, is_fetched: true }, &asked, Duration::from_millis(1));
+        let mut outcome = Value::Null;
+        let call = Underway::Backup { pending, is_fetched: true };
+        assert!(!run(call, &asked, Duration::from_millis(1), |it| outcome = it.clone()));
         assert!(sender.is_canceled());
+        assert_eq!(outcome["state"], "unknown");
     }
 }

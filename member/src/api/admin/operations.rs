@@ -6,7 +6,7 @@
 //! forgets at a restart which ids have begun.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::mpsc::{SyncSender, TrySendError, sync_channel};
+use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -15,6 +15,7 @@ use serde_json::{Value, json};
 
 use super::detail::Detail;
 use super::operation::{self, Ask, Question, Underway, rejection};
+use super::records::{CallRecord, ReportedEnd};
 use crate::api::check::Checked;
 use crate::api::member::refused;
 use crate::apply::checks::Verdict;
@@ -41,8 +42,8 @@ const USED_IDS_MAX: usize = 1024;
 
 const ID_BYTES_MAX: usize = 64;
 
-/// The history has this many characters of the name of a user or of a certificate.
-const NAME_CHARS_MAX: usize = 64;
+/// These commands make many calls, none of which knows the outcome of the whole.
+const REPORTED_COMMANDS: [&str; 3] = ["backup", "check", "snapshot"];
 
 /// The size limit of an order, which has at most two lists of members' URLs.
 const ORDER_BYTES_MAX: usize = 64 << 10;
@@ -85,6 +86,8 @@ enum Call {
     RecoverShard(u64, Vec<String>, Option<OperatorProbe>),
     /// A backup of this shard, or of a cluster without shards.
     Backup(Option<u64>),
+    /// The client reports how one of the [`REPORTED_COMMANDS`] has ended.
+    End(&'static str, ReportedEnd),
     /// A snapshot of this shard, or of a cluster without shards.
     Snapshot(Option<u64>),
     /// The second URL is that of the member whose replica is chosen.
@@ -257,13 +260,12 @@ impl Operations {
         let thread = Arc::new(());
         let alive = Arc::clone(&thread);
         let own_call = call.clone();
-        let member = callee.member.clone();
+        let record = CallRecord::new(callee.member.clone(), request, &order, call.command());
         spawn("raft-operation", move || {
-            operation::run(own_call.begin(callee), &asked, IDLE_MAX);
+            own_call.run(callee, &asked, &record);
             drop(alive);
         })
         .map_err(|failure| unavailable(&failure.to_string()))?;
-        member.0.note_call(&origin_of(request, &order), &call.command());
         used_ids.insert(id, &call);
         let replaced = open.insert(id.to_owned(), OpenOperation { call, questions: Some(questions), thread });
         assert!(replaced.is_none(), "an id has at most one open operation");
@@ -291,6 +293,12 @@ impl Call {
             "recover-shard" => Self::RecoverShard(order["shard"].as_u64()?, Vec::new(), probe),
             "recover-without" => Self::RecoverShard(order["shard"].as_u64()?, texts("urls")?, probe),
             "backup" => Self::Backup(order["shard"].as_u64()),
+            "end" => {
+                let command = REPORTED_COMMANDS.into_iter().find(|name| order["command"] == *name)?;
+                let end =
+                    text("error").map(ReportedEnd::Failed).or_else(|| text("lack").map(ReportedEnd::Partial));
+                Self::End(command, end.unwrap_or(ReportedEnd::Done))
+            }
             "snapshot" => Self::Snapshot(order["shard"].as_u64()),
             "rebuild-replica" => Self::RebuildReplica(order["shard"].as_u64()?, text("url")?, None),
             // Release 0.5.0 would ignore a new field of `rebuild-replica`, and copy another replica.
@@ -330,6 +338,7 @@ impl Call {
                 format!("recover-shard {shard} --lost-replica {}", urls.join(","))
             }
             Self::Backup(_) => "backup".to_owned(),
+            Self::End(command, _) => (*command).to_owned(),
             Self::Snapshot(_) => "snapshot".to_owned(),
             Self::RebuildReplica(shard, url, None) => format!("rebuild-replica {url} {shard}"),
             Self::RebuildReplica(shard, url, Some(from)) => {
@@ -378,6 +387,25 @@ impl Call {
         })
     }
 
+    /// Runs the call on the thread of its operation, and records it in the history.
+    fn run<S: StateMachine>(self, callee: Callee<S>, questions: &Receiver<Question>, record: &CallRecord<S>) {
+        match &self {
+            Self::End(_, end) => record.end_as_reported(end),
+            _ => record.begin(),
+        }
+        let is_end_reported = REPORTED_COMMANDS.contains(&&*self.command());
+        let note_outcome = |outcome: &Value| {
+            if !is_end_reported {
+                record.end(outcome);
+            }
+        };
+        // A client that a signal has ended reports nothing.
+        let is_abandoned = !operation::run(self.begin(callee), questions, IDLE_MAX, note_outcome);
+        if is_abandoned && is_end_reported {
+            record.fail("it was interrupted");
+        }
+    }
+
     fn begin<S: StateMachine>(self, Callee { member, shards }: Callee<S>) -> Underway {
         let backup = |shard: Option<u64>| match shards.as_ref().zip(shard) {
             Some((shards, shard)) => shards.backup(shard as u16),
@@ -409,6 +437,11 @@ impl Call {
             Self::TransferLeadership(url) => Underway::Change(member.transfer_leadership(&url)),
             Self::Move(old, new) => Underway::Change(member.move_member(&old, &new)),
             Self::Backup(shard) => Underway::Backup { pending: backup(shard), is_fetched: true },
+            Self::End(..) => {
+                let (reply, pending) = Pending::new(Refusal::Ended.into());
+                let _ = reply.send(Ok(()));
+                Underway::Change(pending)
+            }
             Self::Snapshot(shard) => Underway::Backup { pending: backup(shard), is_fetched: false },
         }
     }
@@ -456,19 +489,6 @@ impl CheckStep {
                 Underway::Change(group.judge(verdict))
             }
         }
-    }
-}
-
-/// Says who has sent an order. The address and the certificate are facts, but the user is only what the client claims.
-fn origin_of(request: &Request, order: &Value) -> String {
-    let short = |name: &str| String::from_iter(name.chars().take(NAME_CHARS_MAX));
-    let user = order["user"]
-        .as_str()
-        .map_or_else(|| "an operator".to_owned(), |user| format!("user {:?}", short(user)));
-    let address = request.from.ip().to_canonical();
-    match &request.common_name {
-        Some(name) => format!("{user} at {address}, with the certificate {:?},", short(name)),
-        None => format!("{user} at {address}"),
     }
 }
 

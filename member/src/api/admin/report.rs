@@ -14,7 +14,7 @@ use super::operations::ShardOperations;
 use super::settings;
 use super::status_report::{Finding, Move, Peer, Report, Shards, Spread};
 use crate::error::lock;
-use crate::group::problem::Details;
+use crate::group::status::problem::Details;
 use crate::wire::history::Event;
 use crate::{Config, Member, MoveObstacle, Problem, ShardHealth, StartProgress, StateMachine, Status};
 

@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::detail::Detail;
-pub use crate::group::problem::Severity;
+pub use crate::group::status::problem::Severity;
+pub use crate::group::status::shard_list::{counted, short_list};
 
 /// The kinds of problems that are only risks in release 0.5.0, which sends no severity. This list never changes.
 const RISKS_OF_0_5: [&str; 6] = [

@@ -1,40 +1,44 @@
-//! Measures this member's *delay*: how long a write would wait if the member led. All groups of a member share one [`DelayMeter`].
+//! Measures this member's *delay*: how long a call would wait if the member led. All groups of a member share one [`DelayMeter`].
 //!
-//! | a write waits for | sample | taken by |
+//! | a call waits for | sample | taken by |
 //! |---|---|---|
-//! | the network | the round trip of an [echo](links), beyond the link's distance | the meter's thread and the transport |
+//! | the network | the round trip of an [echo](link), beyond the link's distance | the meter's thread and the transport |
 //! | the disk | each write of the log or the journal with its fsync, and each probe | the thread that writes |
 //! | the CPU | how late the meter's thread wakes, and how late a raft thread begins its tick | those threads |
-//! | the state machine | the age of the [oldest entry](unapplied) that is committed and not applied, and the time of a write in `apply` | each node, and the applier |
+//! | the state machine | the age of the [oldest entry](unapplied) that is committed and not applied, and the time of a write or a query | each node, and the applier |
 //!
 //! Each kind has its [percentiles](recent_waits) over 30 s, and the delay is the longest of them. They are not added, because a pause
 //! shows in all four. The delay has three readers:
 //!
-//! - [`impairment`](super::impairment) compares the voters of a group, and their leader yields by that.
+//! - [`impairment`](crate::group::health::impairment) compares the voters of a group, and their leader yields by that.
 //! - [`suspicion`] keeps the delay high for a while after the member was late.
 //! - [`blame`] names the slow members, and what they wait for.
 //!
-//! None of them counts a member as quicker than another one while it [is too new](DelayMeter::is_too_new) for that.
+//! None of them counts a member as quicker than another one while it [is too new](DelayMeter::is_too_new) for that. The meter also
+//! finds the broken [`links`].
 
 pub(crate) mod blame;
-mod coarse;
 mod comparison;
+mod link;
 mod links;
 mod recent_waits;
 mod suspicion;
 pub(super) mod unapplied;
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftring::RequestError;
 use raftring::raft_rs::Ticker;
+use raftring::{Priority, RequestError};
 
-use self::blame::{MemberWaits, Part, median};
+use self::blame::Part;
 pub(super) use self::comparison::is_far_longer;
+use self::comparison::median;
+pub(crate) use self::link::ECHO_TIMEOUT;
+use self::link::Moment;
 use self::links::Links;
-pub(crate) use self::links::{ECHO_TIMEOUT, Round};
 pub(super) use self::recent_waits::WINDOW_SLOTS;
 use self::recent_waits::{Percentiles, RecentWaits, Slots};
 use self::suspicion::Suspicion;
@@ -53,6 +57,9 @@ const ALERT_SLOTS: u64 = 10;
 /// its turn in the next one.
 const THROTTLED_PAUSE_MAX: Duration = Duration::from_millis(250);
 
+/// The member that gets an echo, and the stream that carries it.
+pub(crate) type Echo = (u64, Priority);
+
 pub(crate) type SharedMeter = Arc<Mutex<DelayMeter>>;
 
 /// The ticks of the meter's thread. They are a little longer than the node's, so that they meet every phase of a periodic pause. A
@@ -62,6 +69,7 @@ pub(crate) fn ticker(now: Duration, tick: Duration) -> Ticker<Duration> {
 }
 
 /// The threads that take samples need no clock in common: a sample counts at the meter's next tick.
+#[derive(Default)]
 pub(crate) struct DelayMeter {
     slots: Slots,
     first_tick: Option<Duration>,
@@ -79,27 +87,14 @@ pub(crate) struct DelayMeter {
     urgent_until: u64,
     /// Until this slot another member has asked for that.
     alert_until: u64,
+    /// Until which slot this member counts as sending a snapshot to each of these members.
+    snapshot_receivers: BTreeMap<u64, u64>,
     suspicion: Suspicion,
 }
 
 impl DelayMeter {
     pub(crate) fn shared(tick: Duration) -> SharedMeter {
-        let slots = Slots::new(tick);
-        Arc::new(Mutex::new(Self {
-            slots,
-            first_tick: None,
-            now: Duration::ZERO,
-            own: 0,
-            start: 0,
-            links: Links::new(slots),
-            pauses: RecentWaits::default(),
-            syncs: RecentWaits::default(),
-            turns: RecentWaits::default(),
-            applies: RecentWaits::default(),
-            urgent_until: 0,
-            alert_until: 0,
-            suspicion: Suspicion::default(),
-        }))
+        Arc::new(Mutex::new(Self { slots: Slots::new(tick), ..Self::default() }))
     }
 
     /// The member's own group calls this at its start, and when its members change.
@@ -119,9 +114,9 @@ impl DelayMeter {
         self.turns.note(late_by);
     }
 
-    /// A committed entry has waited this long for a state machine.
-    pub(super) fn note_unapplied(&mut self, age: Duration) {
-        self.applies.note(age);
+    /// A committed entry has waited this long for a state machine, or a query has taken this long.
+    pub(crate) fn note_state_wait(&mut self, wait: Duration) {
+        self.applies.note(wait);
     }
 
     /// A write has taken this time in `apply`. The ticks of a node find every longer wait. But a follower learns of commits from
@@ -137,9 +132,16 @@ impl DelayMeter {
         self.urgent_until = self.slots.at(self.now) + ALERT_SLOTS;
     }
 
-    /// Files the samples, and returns the echoes to send. The meter's thread was to call this at `due`.
-    pub(crate) fn tick(&mut self, due: Duration, now: Duration) -> Round {
+    /// A group of this member sends a snapshot to this one.
+    pub(super) fn note_snapshot(&mut self, receiver: u64) {
+        self.snapshot_receivers.insert(receiver, self.slots.at(self.now) + ALERT_SLOTS);
+        self.note_load();
+    }
+
+    /// Files the samples, and returns a request with the echoes that must carry it. The meter's thread was to call this at `due`.
+    pub(crate) fn tick(&mut self, due: Duration, now: Duration) -> (Bytes, Vec<Echo>) {
         self.now = now;
+        self.links.last_tick = Moment { slots: self.slots, now, ..self.links.last_tick };
         let slot = self.slots.at(now);
         let is_warm = slot >= self.slots.at(*self.first_tick.get_or_insert(now)) + WARM_UP_SLOTS;
         self.pauses.note(now.saturating_sub(due));
@@ -150,25 +152,28 @@ impl DelayMeter {
                 *waits = RecentWaits::default();
             }
         }
-        self.links.tick(now);
-        if self.links.has_slow_echo(now) {
+        self.snapshot_receivers.retain(|_, until| slot <= *until);
+        let own = self.response();
+        self.links.tick(self.own, &own, own.high().max(self.suspicion.delay()));
+        let compared = self.links.responses().filter(|(member, _)| !self.is_too_new(*member, self.own));
+        let is_late =
+            median(compared.map(|(_, it)| it.high())).is_some_and(|it| is_far_longer(own.high(), it));
+        self.suspicion.tick(is_late.then(|| own.high()), slot);
+        if self.links.by_member.values().any(|link| link.is_slow(now)) {
             self.note_load();
         }
 
-        let own = self.waits(|it| it.high).longest();
-        let others = self.links.responses(now).filter(|(member, _)| !self.is_too_new(*member, self.own));
-        let others = others.map(|(_, it)| Duration::from_micros(it.high_micros.into()));
-        let is_late = median(others).is_some_and(|others| is_far_longer(own, others));
-        self.suspicion.tick(is_late.then_some(own), slot);
-
         // The others learn of a restart from their next echo, which must come before they would yield to this member.
         let is_urgent = slot < self.urgent_until || !is_warm;
-        self.links.begin_round(EchoRequest { is_urgent }, is_urgent || slot < self.alert_until, now)
+        let echoes = self.links.begin_round(is_urgent || slot < self.alert_until);
+        (EchoRequest { is_urgent }.to_bytes(), echoes)
     }
 
-    /// Each echo of a [`Round`] must get its outcome.
-    pub(crate) fn note_echo(&mut self, member: u64, outcome: Result<Bytes, RequestError>, now: Duration) {
-        self.links.note_outcome(member, outcome, now);
+    /// Each echo of a tick must get its outcome.
+    pub(crate) fn end_echo(&mut self, echo: Echo, outcome: Result<Bytes, RequestError>, now: Duration) {
+        if let Some(link) = self.links.by_member.get_mut(&echo.0) {
+            link.end_echo(echo.1, outcome, Moment { now, ..self.links.last_tick });
+        }
     }
 
     /// Responds to the echo of another member.
@@ -176,73 +181,75 @@ impl DelayMeter {
         if request.is_urgent {
             self.alert_until = self.slots.at(self.now) + ALERT_SLOTS;
         }
-        let response = EchoResponse {
+        self.response().to_bytes()
+    }
+
+    /// What this member says about itself.
+    pub(crate) fn response(&self) -> EchoResponse {
+        let (doubted, doubted_millis) = self.links.doubted().unzip();
+        let sender = (!self.snapshot_receivers.is_empty()).then_some(self.own);
+        EchoResponse {
             start: self.start,
             high_micros: self.waits(|it| it.high).longest().as_micros() as u32,
-            usual: self.usual_waits(),
-            doubted: self.links.doubted(self.now).collect(),
+            usual: self.waits(|it| it.usual),
+            doubted,
+            doubted_millis,
             uptime_millis: self.uptime().as_millis() as u64,
-        };
-        response.to_bytes()
+            is_suspect: self.is_suspect(),
+            snapshot_ends: self.snapshot_receivers.keys().copied().chain(sender).collect(),
+        }
     }
 
     fn uptime(&self) -> Duration {
         self.first_tick.map_or(Duration::ZERO, |first| self.now.saturating_sub(first))
     }
 
+    /// For how long a member has measured its waits, and whether it is suspect.
+    fn standing_of(&self, member: u64) -> Option<(Duration, bool)> {
+        if member == self.own {
+            return Some((self.uptime(), self.is_suspect()));
+        }
+        let link = self.links.by_member.get(&member)?;
+        let EchoResponse { uptime_millis, is_suspect, .. } = *link.response.as_ref()?;
+        Some((Duration::from_millis(uptime_millis) + self.now.saturating_sub(link.answered_at), is_suspect))
+    }
+
     /// True if `member` may only seem quicker than `other`: it has not filled its window yet, and has run for less than half as long.
+    /// A member that is suspect already gets no such benefit.
     pub(super) fn is_too_new(&self, member: u64, other: u64) -> bool {
-        let uptime_of =
-            |id| if id == self.own { Some(self.uptime()) } else { self.links.uptime_of(id, self.now) };
-        let is_new = |uptime: &Duration| *uptime < self.slots.length * (WARM_UP_SLOTS + WINDOW_SLOTS) as u32;
-        let Some(uptime) = uptime_of(member).filter(is_new) else { return false };
-        uptime_of(other).is_some_and(|other| uptime < other / 2) && Rule::NewMemberIsNoQuicker.holds()
+        let Some((uptime, _)) = self.standing_of(member) else { return false };
+        let Some((other_uptime, is_suspect)) = self.standing_of(other) else { return false };
+        let is_new = uptime < self.slots.length * (WARM_UP_SLOTS + WINDOW_SLOTS) as u32;
+        let is_known_as_late = is_suspect && Rule::SuspectYieldsToNewMember.holds();
+        is_new && uptime < other_uptime / 2 && !is_known_as_late && Rule::NewMemberIsNoQuicker.holds()
     }
 
     /// The waits of this member as the leader of its own group.
     fn waits(&self, percentile: fn(Percentiles) -> Duration) -> Waits {
-        if self.links.has_earlier_release(self.now) {
-            coarse::noticed(self.measured_waits(|it| it.usual), self.slots.length)
-        } else {
-            self.measured_waits(percentile)
-        }
-    }
-
-    fn measured_waits(&self, percentile: fn(Percentiles) -> Duration) -> Waits {
         let micros = |percentiles| percentile(percentiles).as_micros() as u32;
         Waits {
             pauses: micros(self.pauses.percentiles()),
             syncs: micros(self.syncs.percentiles()),
             turns: micros(self.turns.percentiles()),
             applies: micros(self.applies.percentiles()),
-            echoes: self.links.majority_wait(percentile, self.now).as_micros() as u32,
+            echoes: self.links.majority_wait(percentile).as_micros() as u32,
         }
     }
 
     /// The parts of this member's delay, each with the name that the metrics give it.
     pub(crate) fn parts(&self) -> Vec<(&'static str, Duration)> {
-        let Waits { pauses, syncs, turns, applies, echoes } = self.measured_waits(|it| it.high);
+        let Waits { pauses, syncs, turns, applies, echoes } = self.waits(|it| it.high);
         [("network", echoes), ("disk", syncs), ("cpu", pauses.max(turns)), ("state_machine", applies)]
             .map(|(name, micros)| (name, Duration::from_micros(micros.into())))
             .into()
     }
 
-    /// The waits by which a member is named as slow.
-    pub(crate) fn usual_waits(&self) -> Waits {
-        self.waits(|it| it.usual)
-    }
-
     /// The delay of this member as the leader of a group whose other voters are at these members. `age` is that of the group's oldest
     /// unapplied entry.
     pub(super) fn delay_with(&self, others: impl Iterator<Item = u64>, age: Duration) -> Delay {
-        let network = self.links.delay_of_majority(others, self.now);
+        let network = self.links.delay_of_majority(others);
         let local = [&self.pauses, &self.syncs, &self.turns, &self.applies].map(|it| it.percentiles().high);
-        let excess = if self.links.has_earlier_release(self.now) {
-            self.usual_waits().longest()
-        } else {
-            local.into_iter().fold(network.excess.max(age), Duration::max)
-        };
-        Delay { excess, ..network }
+        Delay { excess: local.into_iter().fold(network.excess.max(age), Duration::max), ..network }
     }
 
     /// The delay that this member reports, if it has measured this one.
@@ -263,44 +270,30 @@ impl DelayMeter {
     }
 
     /// True while this member is late, and for a while afterwards.
-    pub(super) const fn is_suspect(&self) -> bool {
+    pub(crate) const fn is_suspect(&self) -> bool {
         !self.suspicion.delay().is_zero()
     }
 
     /// The shortest round trip to this member, or zero before its first answer.
     pub(super) fn distance_of(&self, member: u64) -> Duration {
-        self.links.distance_of(member).unwrap_or_default()
+        self.links.by_member.get(&member).and_then(|link| link.distance).unwrap_or_default()
     }
 
     /// For how long an echo to this member has been awaited.
     pub(crate) fn silence_of(&self, member: u64) -> Duration {
-        self.links.silence_of(member, self.now)
+        self.links.by_member.get(&member).map_or(Duration::ZERO, |link| link.bulk.silence(self.now))
     }
 
-    /// The members that have not answered this one for this time, although they answer others.
-    pub(super) fn cut_off_members(&self, time: Duration) -> impl Iterator<Item = u64> {
-        self.links.cut_off(time, self.now)
+    /// The voters to which this member has a broken link.
+    pub(crate) fn broken_links(&self) -> impl Iterator<Item = u64> {
+        self.links.broken()
     }
 
-    /// The slow members, and what each one waits for. `reported` has the delays that members report in another way. They count for
-    /// release 0.5.0, whose echoes say nothing.
-    pub(crate) fn slow_members(
-        &self,
-        reported: impl Iterator<Item = (u64, Duration)>,
-    ) -> Vec<(u64, Option<Part>)> {
-        let others = self.links.responses(self.now).map(|(id, response)| MemberWaits {
-            id,
-            usual: response.usual,
-            high: Duration::from_micros(response.high_micros.into()),
-        });
-        let own =
-            MemberWaits { id: self.own, usual: self.usual_waits(), high: self.waits(|it| it.high).longest() };
-        let measured = Vec::from_iter(others.chain([own]));
-        blame::slow_members(
-            &measured,
-            reported.filter(|(member, _)| self.links.is_of_earlier_release(*member)),
-            |member, other| self.is_too_new(member, other),
-        )
+    /// The slow members, and what each one waits for.
+    pub(crate) fn slow_members(&self) -> Vec<(u64, Part)> {
+        let own = self.response();
+        let members = Vec::from_iter(self.links.responses().chain([(self.own, &own)]));
+        blame::slow_members(&members, |member, other| self.is_too_new(member, other))
     }
 }
 

@@ -27,7 +27,7 @@ const WAIT_MIN: Duration = Duration::from_millis(1);
 /// Longer waits count as this one.
 pub(super) const WAIT_MAX: Duration = Duration::from_secs(60);
 
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Default)]
 pub(super) struct Slots {
     pub(super) length: Duration,
 }
@@ -35,6 +35,11 @@ pub(super) struct Slots {
 impl Slots {
     pub(super) fn new(tick: Duration) -> Self {
         Self { length: tick.max(SLOT_MIN) }
+    }
+
+    /// The most of one stall that is filed. It lasts an election timeout.
+    pub(super) fn stall(self) -> Duration {
+        self.length * STALL_SLOTS_MAX
     }
 
     /// The number of the slot that has this time.

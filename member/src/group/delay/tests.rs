@@ -37,13 +37,13 @@ impl Meters {
         for _ in 0..10 * seconds {
             self.now += TICK;
             for from in MEMBERS {
-                let Round { request, members } = self.of(from).tick(self.now, self.now);
-                self.echoes += members.len();
-                for to in members {
+                let (request, echoes) = self.of(from).tick(self.now, self.now);
+                self.echoes += echoes.len();
+                for echo @ (to, _) in echoes {
                     let took = round_trip_ms(from.min(to), from.max(to)).map(Duration::from_millis);
                     let request = EchoRequest::of_bytes(&request).expect("an echo");
                     let outcome = took.map(|_| self.of(to).respond(request)).ok_or(RequestError::NoLink);
-                    self.of(from).note_echo(to, outcome, self.now + took.unwrap_or_default());
+                    self.of(from).end_echo(echo, outcome, self.now + took.unwrap_or_default());
                 }
             }
         }
@@ -57,12 +57,12 @@ impl Meters {
         (delay.excess.as_millis(), delay.distance.unwrap_or_default().as_millis())
     }
 
-    fn slow(&self) -> Vec<(u64, Option<Part>)> {
-        self.of(1).slow_members([].into_iter())
+    fn slow(&self) -> Vec<(u64, Part)> {
+        self.of(1).slow_members()
     }
 
     fn cut_off(&self) -> [Vec<u64>; 3] {
-        MEMBERS.map(|member| self.of(member).cut_off_members(10 * TICK).collect())
+        MEMBERS.map(|member| self.of(member).broken_links().collect())
     }
 }
 
@@ -77,7 +77,7 @@ fn a_round_trip_is_a_distance_if_it_was_never_shorter() {
     meters.run(10, |_, _| Some(2));
     meters.run(10, far_third);
     assert_eq!((meters.delay(1), meters.delay(3)), ((0, 2), (77, 2)));
-    assert_eq!(meters.slow(), [(3, Some(Part::Network))]);
+    assert_eq!(meters.slow(), [(3, Part::Network)]);
 }
 
 #[test]
@@ -134,7 +134,7 @@ fn a_restarted_member_makes_no_other_one_slow_until_it_has_filled_its_window() {
         run(&mut meters, 1, &[1, 2]);
         assert!(meters.of(1).is_too_new(3, 1));
         for member in MEMBERS {
-            assert_eq!(meters.of(member).slow_members([].into_iter()), []);
+            assert_eq!(meters.of(member).slow_members(), []);
             assert!(!meters.of(member).is_suspect());
         }
     }
@@ -156,20 +156,25 @@ fn idle_members_send_few_echoes_until_one_of_them_has_writes() {
 }
 
 #[test]
-fn beside_an_earlier_release_only_the_waits_count_that_it_would_notice() {
-    let delay_ms = |response: Bytes, sync_ms| {
-        let meter = start(1, 1);
-        let mut meter = lock(&meter);
-        for now in (1..100).map(|tick| TICK * tick) {
-            meter.note_load();
-            meter.note_sync(Duration::from_millis(sync_ms));
-            meter.note_unapplied(Duration::from_millis(600));
-            for member in meter.tick(now, now).members {
-                meter.note_echo(member, Ok(response.clone()), now);
-            }
-        }
-        meter.delay_with([2, 3].into_iter(), Duration::ZERO).excess.as_millis()
-    };
-    assert_eq!(delay_ms(lock(&start(2, 1)).respond(EchoRequest { is_urgent: false }), 60), 600);
-    assert_eq!([60, 150].map(|sync_ms| delay_ms(Bytes::new(), sync_ms)), [0, 150]);
+fn a_slow_link_is_broken_and_a_long_one_is_not() {
+    let slow = |one, other| Some(if (one, other) == (1, 2) { 90 } else { 2 });
+    let mut meters = Meters::new();
+    meters.run(10, slow);
+    assert_eq!(meters.cut_off(), [[0_u64; 0]; 3]);
+    meters.run(1, |_, _| Some(2));
+    meters.of(1).note_load();
+    meters.run(1, |_, _| Some(2));
+    meters.run(10, slow);
+    assert_eq!((meters.cut_off(), meters.slow()), ([vec![2], vec![1], vec![]], vec![]));
+}
+
+#[test]
+fn no_member_counts_the_waits_of_one_that_receives_a_snapshot() {
+    let mut meters = Meters::new();
+    meters.run(10, |_, _| Some(2));
+    for _ in 0..10 {
+        meters.of(1).note_snapshot(3);
+        meters.run(1, |_, other| Some(if other == 3 { 90 } else { 2 }));
+    }
+    assert_eq!((meters.delay(3), meters.slow()), ((0, 2), vec![]));
 }

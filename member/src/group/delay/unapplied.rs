@@ -64,7 +64,7 @@ impl Unapplied {
         self.idle_ticks = if is_idle { self.idle_ticks.saturating_add(1) } else { 0 };
         self.write_index = write_index;
         if has_caught_up && self.idle_ticks < STALL_SLOTS_MAX {
-            meter.note_unapplied(age);
+            meter.note_state_wait(age);
         }
         if std::mem::take(&mut self.has_committed) {
             meter.note_load();

@@ -5,10 +5,13 @@
 //! | events | are recorded |
 //! |---|---|
 //! | replica moves | by the root group's state machine, from [each new table](crate::shards::table::moves) |
-//! | members, their silence, and problems | at the request of the leader's [`observer`], which compares them with the open conditions |
-//! | starts, and the calls of operators | at the request of the observer of that member |
+//! | members, their silence, problems and leaderless shards | at the request of the leader's [`observer`], which compares these [`facts`] with the open conditions |
+//! | starts, the calls of operators with their outcomes, and replicas that are set aside | at the request of the observer of that member |
+//! | times in which the root group had no leader | afterwards, at the request of each member that has seen the [outage](outages) |
 
+mod facts;
 pub(crate) mod observer;
+mod outages;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};
@@ -40,8 +43,8 @@ impl Topic {
     fn of(event: &Event) -> Self {
         use EventKind::*;
         match event.kind() {
-            Call | MemberJoined | MemberLeft => Self::Operations,
-            Other | MemberStarted | MemberSilent | MemberReturned | ProblemBegan | ProblemEnded => {
+            Call | CallEnded | BackupSaved | MemberJoined | MemberLeft => Self::Operations,
+            Other | MemberStarted | MemberSilent | MemberReturned | ProblemBegan | ProblemEnded | Outage => {
                 Self::Health
             }
             MoveBegan | MoveEnded | MoveGivenUp => Self::Moves,
@@ -56,6 +59,8 @@ pub(crate) struct History {
     /// The conditions that have begun and not ended, by their subjects.
     open: BTreeMap<u32, Condition>,
     last_number: u64,
+    /// The time of the last whole backup, or 0.
+    last_backup: u64,
 }
 
 impl History {
@@ -77,6 +82,11 @@ impl History {
 
     pub(crate) const fn last_number(&self) -> u64 {
         self.last_number
+    }
+
+    /// When the last whole backup was saved, in microseconds since 1970.
+    pub(crate) fn last_backup(&self) -> Option<u64> {
+        Some(self.last_backup).filter(|time| *time > 0)
     }
 
     /// Returns the first events after the one with this number, in order.
@@ -115,6 +125,9 @@ impl History {
         if !event.is_valid() {
             return;
         }
+        if event.kind() == EventKind::BackupSaved {
+            self.last_backup = event.time;
+        }
         self.last_number = self.last_number.saturating_add(1);
         self.topics[Topic::of(&event) as usize].push_back(Event { number: self.last_number, ..event });
         if self.topics.iter().map(VecDeque::len).sum::<usize>() > EVENTS_MAX {
@@ -127,18 +140,28 @@ impl History {
         self.open.contains_key(&subject)
     }
 
+    /// True if the last event about this member's silence, up to this time, is its beginning.
+    fn was_silent(&self, subject: u32, time: u64) -> bool {
+        let mut events = self.topics[Topic::Health as usize].iter();
+        let last = events.rfind(|event| event.subject == subject && event.time <= time);
+        last.is_some_and(|event| event.kind() == EventKind::MemberSilent)
+    }
+
     fn has_room_for_condition(&self) -> bool {
         self.open.len() < OPEN_MAX
     }
 
     /// False for a start or a call that the history has already, or that would only repeat others.
     fn lacks(&self, event: &Event) -> bool {
-        let mut similar = self.about(event).filter(|other| other.kind == event.kind);
+        // A backup between two equal failures makes the second one news.
+        let is_similar = |other: &&Event| other.kind == event.kind || other.kind() == EventKind::BackupSaved;
+        let mut similar = self.about(event).filter(is_similar);
         if similar.clone().any(|other| other.time == event.time && other.text == event.text) {
             return false;
         }
         match event.kind() {
             EventKind::MemberStarted => self.count_in_last_hour(event) < HOURLY_STARTS_MAX,
+            EventKind::Outage | EventKind::BackupSaved => true,
             // One command makes a call for each shard, and may repeat a refused call at other members.
             _ => !similar.next_back().is_some_and(|last| {
                 last.text == event.text && last.time.abs_diff(event.time) < MINUTE_MICROS

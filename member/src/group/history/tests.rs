@@ -4,8 +4,9 @@ use std::time::Duration;
 use super::observer::Observer;
 use super::*;
 use crate::Problem;
+use crate::group::health::readiness::Readiness;
+use crate::group::status::view::View;
 use crate::group::time::Now;
-use crate::group::view::View;
 use crate::wire::membership::MemberInfo;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -24,8 +25,8 @@ impl Cluster {
     fn new() -> Self {
         let mut cluster = Self {
             history: History::default(),
-            observer: Observer::new(SECOND),
-            view: View::default(),
+            observer: Observer::new(1, "m1", SECOND),
+            view: View { leader: 1, readiness: Readiness::CaughtUp, ..View::default() },
             silent: None,
             elapsed: Duration::ZERO,
             writes: 0,
@@ -52,8 +53,7 @@ impl Cluster {
             self.elapsed += SECOND / 2;
             let now = Now { wall: self.wall(), elapsed: self.elapsed };
             let silence_of = |id| if self.silent == Some(id) { 2 * SECOND } else { Duration::ZERO };
-            let mut changes = self.observer.unrecorded_notes(&self.history);
-            changes.extend(self.observer.review(&self.view, silence_of, &self.history, now));
+            let changes = self.observer.review(&self.view, silence_of, &self.history, now);
             self.writes += usize::from(!changes.is_empty());
             for change in [changes.clone(), changes].concat() {
                 self.history.apply(change);
@@ -76,7 +76,7 @@ fn each_change_is_recorded_once_also_by_a_new_observer() {
     cluster.run(3);
 
     // A member that has just started knows nothing about the health yet.
-    cluster.observer = Observer::new(SECOND);
+    cluster.observer = Observer::new(1, "m1", SECOND);
     cluster.silent = None;
     cluster.run(2);
     cluster.silent = Some(2);
@@ -100,7 +100,7 @@ fn a_member_that_flaps_with_any_period_adds_few_events_and_writes() {
             cluster.silent = Some(2);
             cluster.run(half_period);
             cluster.silent = None;
-            cluster.observer.note_start("m2", cluster.wall());
+            cluster.observer.note_start(cluster.wall());
             cluster.run(half_period);
         }
         let events = cluster.texts().len().max(cluster.writes) as u64;
@@ -117,12 +117,17 @@ fn a_command_for_many_shards_is_one_event_and_each_change_has_its_own() {
     let mut cluster = Cluster::new();
     for _ in 0..20 {
         for _ in 0..100 {
-            cluster.observer.note_call("a", "backup", cluster.wall());
+            cluster.observer.note_call(EventKind::Call, "a", "has called `backup`", cluster.wall());
         }
         cluster.run(1);
     }
     for call in ["suspend", "resume", "suspend"] {
-        cluster.observer.note_call("a", call, cluster.wall() + call.len() as u64);
+        cluster.observer.note_call(
+            EventKind::Call,
+            "a",
+            &format!("has called `{call}`"),
+            cluster.wall() + call.len() as u64,
+        );
         cluster.run(1);
     }
     let called = ["backup", "suspend", "resume", "suspend"].map(|call| format!("a has called `{call}`"));
@@ -132,7 +137,7 @@ fn a_command_for_many_shards_is_one_event_and_each_change_has_its_own() {
 #[test]
 fn moves_displace_no_call_and_a_snapshot_keeps_everything() {
     let mut cluster = Cluster::new();
-    cluster.observer.note_call("a\nb", &"é".repeat(5_000), 0);
+    cluster.observer.note_call(EventKind::Call, "a\nb", &format!("has called {}", "é".repeat(5_000)), 0);
     cluster.run(1);
     for time in 0..3 * EVENTS_MAX as u64 {
         cluster.history.record(Event::new(EventKind::MoveBegan, 0, "a move", time));
@@ -143,4 +148,51 @@ fn moves_displace_no_call_and_a_snapshot_keeps_everything() {
 
     let restored = History::restored(stored.clone());
     assert_eq!((restored.to_stored(), restored.last_number()), (stored, cluster.history.last_number()));
+}
+
+#[test]
+fn a_member_without_shards_records_that_it_hears_no_leader_but_no_ordinary_election() {
+    let mut cluster = Cluster::new();
+    for seconds in [1, 5] {
+        cluster.view.leader = raft::INVALID_ID;
+        cluster.run(seconds);
+        cluster.view.leader = 1;
+        cluster.run(5);
+    }
+    assert_eq!(cluster.texts(), ["m1 hears no leader", "this is over: m1 hears no leader"]);
+}
+
+#[test]
+fn the_warning_about_a_disk_is_not_over_when_the_disk_is_full() {
+    let mut cluster = Cluster::new();
+    for problem in [Problem::FillingDisk, Problem::FullDisk] {
+        cluster.view.problems = vec![problem("m3".to_owned())];
+        cluster.run(5);
+    }
+    assert!(
+        matches!(&cluster.texts()[..], [_, full] if full.contains("takes no writes")),
+        "{:?}",
+        cluster.texts()
+    );
+}
+
+#[test]
+fn a_snapshot_keeps_the_time_of_the_last_whole_backup() {
+    let mut history = History::default();
+    assert_eq!(history.last_backup(), None);
+    history.record(Event::new(EventKind::BackupSaved, 0, "saved", 7));
+    history.record(Event::new(EventKind::CallEnded, 0, "failed", 9));
+    assert_eq!(History::restored(history.to_stored()).last_backup(), Some(7));
+}
+
+#[test]
+fn each_whole_backup_is_recorded_and_so_is_a_failure_that_returns_after_one() {
+    let mut cluster = Cluster::new();
+    let failed = (EventKind::CallEnded, "failed");
+    let saved = (EventKind::BackupSaved, "saved");
+    for (kind, what) in [failed, failed, saved, saved, failed] {
+        cluster.observer.note_call(kind, "a", what, cluster.wall());
+        cluster.run(1);
+    }
+    assert_eq!(cluster.texts(), ["a failed", "a saved", "a saved", "a failed"]);
 }

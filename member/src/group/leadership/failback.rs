@@ -8,10 +8,10 @@ use std::collections::BTreeMap;
 
 use super::backoff::Backoff;
 use super::successors::can_lead;
-use crate::group::impairment::bars_return;
-use crate::group::placement::Target;
+use crate::group::health::impairment::bars_return;
+use crate::group::leadership::wish::{Cause, Wish};
+use crate::group::membership::placement::Target;
 use crate::group::raft_state::RaftState;
-use crate::group::wish::{Cause, Wish};
 use crate::limits::ELECTION_TICKS;
 use crate::rules::Rule;
 use crate::wire::health::NodeHealth;
@@ -92,8 +92,8 @@ fn preferred(state: &RaftState, own: NodeHealth, target: Option<&Target>) -> Vec
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::group::impairment::tests::impairment;
-    use crate::group::placement::TargetReplica;
+    use crate::group::health::impairment::tests::impairment;
+    use crate::group::membership::placement::TargetReplica;
 
     fn with_priority(leader_priority: u8) -> NodeHealth {
         NodeHealth { leader_priority, impairment: impairment(0, 10), ..NodeHealth::good() }

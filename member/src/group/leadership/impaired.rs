@@ -1,4 +1,4 @@
-//! Moves the leadership away from an [impaired](crate::group::impairment) member, to a voter that is clearly better.
+//! Moves the leadership away from an [impaired](crate::group::health::impairment) member, to a voter that is clearly better.
 //!
 //! So a late member delays only its own calls. And a broken link between two members costs no call: neither of them leads, and
 //! both reach the leaders.
@@ -9,10 +9,10 @@ use std::time::Duration;
 use super::backoff::Backoff;
 use super::inherited::InheritedDelay;
 use crate::group::delay::WINDOW_SLOTS;
-use crate::group::health::NodeHealthTracker;
-use crate::group::impairment::{has_more_faults, is_slower, least_impaired};
+use crate::group::health::impairment::{has_more_faults, is_slower, least_impaired};
+use crate::group::health::tracker::NodeHealthTracker;
+use crate::group::leadership::wish::{Cause, Wish};
 use crate::group::raft_state::RaftState;
-use crate::group::wish::{Cause, Wish};
 use crate::limits::ELECTION_TICKS;
 use crate::rules::Rule;
 use crate::wire::health::NodeHealth;
@@ -58,7 +58,7 @@ impl Impaired {
         }
         let is_stuck = state.indexes_ago(ELECTION_TICKS).last > state.raft.raft.raft_log.committed;
         // A leader whose entries wait has nothing to lose, so it also tries a new member.
-        self.track_better_voters(state, own, |id| {
+        self.track_better_voters(state, own, tracker, |id| {
             !is_excused && (is_stuck || !tracker.is_too_new(state, id))
         });
         self.backoff.reset_after(state.tick * CALM_TICKS, now);
@@ -85,6 +85,7 @@ impl Impaired {
         &mut self,
         state: &RaftState,
         own: NodeHealth,
+        tracker: &NodeHealthTracker,
         counts_delay: impl Fn(u64) -> bool,
     ) {
         let is_better = |id: &u64| {
@@ -92,7 +93,9 @@ impl Impaired {
             // The last report of a silent voter is from before its silence, which counts as a fault at all other members. Its delay
             // still counts, because a leader behind a narrow downlink seldom hears any voter.
             let is_heard = state.peers.was_heard_within(*id, ELECTION_TICKS);
-            is_heard && has_more_faults(own, other) || is_slower(own, other) && counts_delay(*id)
+            // The other end of a broken link may not have noticed that yet.
+            let has_fewer_faults = has_more_faults(own, other) && !tracker.has_broken_link(state, *id);
+            is_heard && has_fewer_faults || is_slower(own, other) && counts_delay(*id)
         };
         let since = |id| (id, self.better_since.get(&id).copied().unwrap_or(state.now.elapsed));
         self.better_since = state.membership.voters().filter(is_better).map(since).collect();
@@ -125,7 +128,7 @@ fn could_take_over(state: &RaftState, id: u64) -> bool {
 mod tests {
     use super::*;
     use crate::group::delay::DelayMeter;
-    use crate::group::impairment::tests::impairment;
+    use crate::group::health::impairment::tests::impairment;
     use crate::wire::health::Impairment;
 
     fn tracker(state: &RaftState) -> NodeHealthTracker {

@@ -9,8 +9,8 @@ use std::time::Duration;
 use raft::INVALID_ID;
 
 use crate::group::delay::{WINDOW_SLOTS, is_far_longer};
-use crate::group::health::PresentWaits;
-use crate::group::impairment::is_slower;
+use crate::group::health::impairment::is_slower;
+use crate::group::health::tracker::PresentWaits;
 use crate::group::raft_state::RaftState;
 use crate::limits::ELECTION_TICKS;
 use crate::rules::Rule;
@@ -99,7 +99,7 @@ impl InheritedDelay {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::group::impairment::tests::member;
+    use crate::group::health::impairment::tests::member;
 
     /// True if a leader that has inherited a delay of 50 ms is still excused after a minute, beside this third voter.
     fn stays_excused(third: NodeHealth) -> bool {

@@ -7,11 +7,11 @@
 //! |---|---|---|---|---|
 //! | `Stuck` | is clearly more impaired than another voter, and entries have waited for an election timeout or a normal transfer has failed | [`impaired`] | 15 ticks | is forced |
 //! | `Stop` | stops, and has finished its calls | [`stop`](super::stop) | none | begins at once |
-//! | `Removal` | is to be removed | [`changes`](super::changes), [`conf_change_checks`](super::conf_change_checks) | none | begins at once |
+//! | `Removal` | is to be removed | [`changes`](crate::group::membership::changes), [`conf_change_checks`](crate::group::membership::conf_change_checks) | none | begins at once |
 //! | `Stall` | accepts no more writes, or fails to provide a snapshot | [`stall`] | 1 s | begins at once |
 //! | `Impairment` | is clearly more impaired than another voter | [`impaired`] | 15 ticks | begins at once |
 //! | `Operator` | was asked to transfer, here or at a follower | [`operator`] | none | awaits a response |
-//! | `Retirement` | is a replica that the planner has retired | [`placement`](super::placement) | none | awaits a response |
+//! | `Retirement` | is a replica that the planner has retired | [`placement`](crate::group::membership::placement) | none | awaits a response |
 //! | `Preference` | has a lower priority than another voter, or a later place in the table | [`failback`] | 100 ticks | awaits a response |
 //!
 //! Writes wait during a transfer, and raft-rs gives up on a dead target only after an election timeout. The three lowest causes
@@ -29,16 +29,19 @@
 //! A cause with a first wait may be wrong, so its wait doubles while its transfers follow each other closely ([`backoff`]).
 //!
 //! The former leader logs each transfer with its cause, at the level `info`. A leadership that moves without such a line has moved
-//! by an election: [`election_order`](super::election_order) decides which follower campaigns first after a leader's silence or
-//! exit, and [`placement`](super::placement) lets the preferred replica of a shard campaign after its start.
+//! by an election: [`election_order`] decides which follower campaigns first after a leader's silence or
+//! exit, and [`placement`](crate::group::membership::placement) lets the preferred replica of a shard campaign after its start.
 
 mod backoff;
+pub(super) mod election_order;
 mod failback;
 mod impaired;
 mod inherited;
 mod operator;
 mod stall;
 pub(super) mod successors;
+pub(super) mod trickle;
+pub(super) mod wish;
 
 use std::time::Duration;
 
@@ -47,10 +50,10 @@ use self::impaired::Impaired;
 use self::operator::TransferCalls;
 use self::stall::Stall;
 use self::successors::{Successors, can_lead, successor};
-use super::health::NodeHealthTracker;
-use super::placement::Target;
+use self::wish::{Cause, Wish};
 use super::raft_state::RaftState;
-use super::wish::{Cause, Wish};
+use crate::group::health::tracker::NodeHealthTracker;
+use crate::group::membership::placement::Target;
 use crate::limits::RECENT_TICKS;
 use crate::pending::Reply;
 use crate::wire::health::NodeHealth;

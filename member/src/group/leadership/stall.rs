@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use super::backoff::Backoff;
 use super::successors::can_lead;
-use crate::group::impairment::least_impaired;
+use crate::group::health::impairment::least_impaired;
+use crate::group::health::state_watch::HANG_TIME;
+use crate::group::leadership::wish::{Cause, Wish};
 use crate::group::raft_state::RaftState;
-use crate::group::state_watch::HANG_TIME;
 use crate::group::warnings::Warning;
-use crate::group::wish::{Cause, Wish};
 use crate::rules::Rule;
 use crate::wire::health::NodeHealth;
 

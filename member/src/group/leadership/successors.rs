@@ -1,6 +1,6 @@
 //! Which voters could take the leadership, and which of them is the best.
 
-use crate::group::impairment::{is_more_impaired, least_impaired};
+use crate::group::health::impairment::{is_more_impaired, least_impaired};
 use crate::group::raft_state::RaftState;
 use crate::rules::Rule;
 
@@ -86,7 +86,7 @@ fn report_ticks(state: &RaftState, id: u64) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::group::impairment::tests::impairment;
+    use crate::group::health::impairment::tests::impairment;
     use crate::wire::health::NodeHealth;
 
     #[test]

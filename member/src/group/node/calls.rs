@@ -10,13 +10,14 @@ use raft::INVALID_ID;
 use super::Node;
 use crate::apply::work::{Caller, Work};
 use crate::error::lock;
-use crate::group::app_versions::Hold;
+use crate::group::calls::shared_reads::{Request, SharedReads};
+use crate::group::calls::window::Respond;
+use crate::group::health::tracker;
+use crate::group::membership::app_versions::Hold;
+use crate::group::membership::conf_change_checks;
 use crate::group::ports::Driver;
-use crate::group::resource_limits::DiskTrouble;
-use crate::group::shared_reads::{Request, SharedReads};
+use crate::group::storage::resource_limits::DiskTrouble;
 use crate::group::warnings::Warning;
-use crate::group::window::Respond;
-use crate::group::{conf_change_checks, health};
 use crate::limits::{ELECTION_TICKS, limits};
 use crate::rules::{Rule, mutant};
 use crate::wire::batch::{Batch, unreadable_batch};
@@ -259,7 +260,7 @@ impl<S: StateMachine> Node<S> {
             || self.shared_reads().reads.is_lagging() && self.writes.term() == raft.term;
         match self.snapshots.checkpoints().obstacle(&self.state) {
             Some(obstacle) => obstacle,
-            None if !health::has_leader(&self.state) => Refusal::NoLeader,
+            None if !tracker::has_leader(&self.state) => Refusal::NoLeader,
             None if lags => Refusal::CatchingUp,
             None if self.timeouts.is_after_pause(self.state.now.elapsed) => Refusal::Changing,
             None => Refusal::NoCommit,

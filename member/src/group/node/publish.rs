@@ -4,13 +4,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Node;
-use crate::group::problem::Problems;
+use crate::error::lock;
+use crate::group::calls::read_rounds::PublishedState;
+use crate::group::health::slow_members;
+use crate::group::leadership::wish::Cause;
+use crate::group::membership::app_versions;
 use crate::group::raft_state::Action;
-use crate::group::read_rounds::PublishedState;
-use crate::group::resource_limits::DiskTrouble;
-use crate::group::view::{self, View};
-use crate::group::wish::Cause;
-use crate::group::{app_versions, catch_up, slow_members};
+use crate::group::status::problem::Problems;
+use crate::group::status::view::{self, View};
+use crate::group::storage::catch_up;
+use crate::group::storage::resource_limits::DiskTrouble;
 use crate::rules::{Rule, mutant};
 use crate::wire::health::{
     CAN_LOSE_VOTER, CHECKS_TRANSFERS, HeartbeatMarks, LEADER_DIFFERS, NAMES_SUCCESSORS, NodeHealth,
@@ -55,7 +58,7 @@ impl<S: StateMachine> Node<S> {
         let mut problems = if self.has_shards {
             Problems::default()
         } else {
-            slow_members::problems(state, self.health_tracker.meter())
+            slow_members::problems(state, &lock(self.health_tracker.meter()))
         };
         if is_state_hung {
             problems.list.push(Problem::HungStateMachine(state.membership.url_of(state.id()).to_owned()));

@@ -10,11 +10,13 @@ use raftring::raftpb::{self, ConfChangeType, MessageType};
 
 use super::Node;
 use crate::apply::work::{Caller, Work};
-use crate::group::log::Log;
+use crate::group::calls::read_rounds::{round_of, state_term};
+use crate::group::leadership::wish::Cause;
+use crate::group::membership::conf_change_checks;
+use crate::group::membership::url_changes;
 use crate::group::raft_state::Action;
-use crate::group::read_rounds::{round_of, state_term};
-use crate::group::wish::Cause;
-use crate::group::{conf_change_checks, url_changes, validate};
+use crate::group::storage::log::Log;
+use crate::group::validate;
 use crate::rules::Rule;
 use crate::snapshot::base::MemberBase;
 use crate::snapshot::checkpoint::SnapshotMeta;

@@ -8,9 +8,9 @@ use raft::eraftpb::Message;
 
 use super::Node;
 use crate::apply::progress::Position;
+use crate::group::calls::waits::Wait;
 use crate::group::expectation::Expectation;
-use crate::group::resource_limits::{Footprint, ResourceLimits};
-use crate::group::waits::Wait;
+use crate::group::storage::resource_limits::{Footprint, ResourceLimits};
 use crate::wal::record::StoredEntry;
 use crate::wire::membership::Membership;
 use crate::{Refusal, StateMachine};
@@ -103,7 +103,7 @@ impl<S: StateMachine> Node<S> {
         !self.snapshots.has_backups()
     }
 
-    /// [`StateWatch::is_undecided`](crate::group::state_watch::StateWatch::is_undecided).
+    /// [`StateWatch::is_undecided`](crate::group::health::state_watch::StateWatch::is_undecided).
     pub(crate) fn may_state_hang(&self) -> bool {
         self.state_watch.is_undecided(&self.state)
     }

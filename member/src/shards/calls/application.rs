@@ -10,12 +10,12 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::sender::{CallSender, NewCall};
-use crate::group::conf_change_requests::ConfChangeRequest;
+use crate::group::calls::reads::Reader;
+use crate::group::calls::submitter::Submitter;
+use crate::group::calls::waits::Wait;
+use crate::group::membership::conf_change_requests::ConfChangeRequest;
 use crate::group::ports::Input;
-use crate::group::reads::Reader;
-use crate::group::submitter::Submitter;
-use crate::group::view::View;
-use crate::group::waits::Wait;
+use crate::group::status::view::View;
 use crate::pending::{Calls, Reply};
 use crate::shards::control::edits::Edit;
 use crate::shards::control::evidence::OperatorProbe;

@@ -11,7 +11,7 @@
 //!
 //! # Who owns a submitted write
 //!
-//! The [`Submitter`](crate::group::submitter::Submitter) owns the write and the caller's `Reply` from `submit` until the answer. If
+//! The [`Submitter`](crate::group::calls::submitter::Submitter) owns the write and the caller's `Reply` from `submit` until the answer. If
 //! it has no idle client, it first gets one from the root group. It then makes one attempt after another, until the outcome is
 //! certain, its time is over, or the member stops. Each attempt is a `write_once` with a `Reply` of its own. That `Reply` has one
 //! owner at a time. An owner that stops refuses the attempt if that has had no effect, and otherwise drops the `Reply`, which means
@@ -22,7 +22,7 @@
 //! | names a client whose creation this member has not applied | a read of the root group; later writes wait in [`parked_writes`] | a `ShardCall` |
 //! | waits for the worker | the worker's queue | `ShardEvent::Call` |
 //! | cannot use a replica here, until the leader's member has responded | the [`relay`] | a `ShardCall` |
-//! | waits for a leader, and until its entry is committed | the node's [`Writes`](crate::group::writes) | a `Command` and a `Caller` |
+//! | waits for a leader, and until its entry is committed | the node's [`Writes`](crate::group::calls::writes) | a `Command` and a `Caller` |
 //! | is committed | the applier, which answers it | `Work::Apply` |
 //!
 //! A relay keeps the `Reply`, and sends only a copy of the write. At the leader's member the [`relay_server`] makes a new call from

@@ -33,8 +33,8 @@ use bytes::Bytes;
 
 use crate::apply::progress::Progress;
 use crate::apply::work::{Caller, answering};
+use crate::group::calls::reads::Reader;
 use crate::group::ports::Input;
-use crate::group::reads::Reader;
 use crate::limits::LAST_CHANCE_DIVISOR;
 use crate::pending::Reply;
 use crate::rules::Rule;

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::sources::Sources;
+use crate::group::status::view::View;
 use crate::group::time::Now;
-use crate::group::view::View;
 use crate::shards::health::cluster_clock::ClusterClock;
 use crate::shards::health::member_reports::MemberReports;
 use crate::shards::registry::ReplicaRegistry;

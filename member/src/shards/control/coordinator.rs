@@ -17,13 +17,14 @@ use super::edits::{Edit, Edits};
 use super::planner::{self, Plan, Situation};
 use super::removals::has_root_majority;
 use crate::error::lock;
-use crate::group::readiness::Readiness;
+use crate::group::health::readiness::Readiness;
+use crate::group::status::view::View;
 use crate::group::time::Now;
-use crate::group::view::View;
 use crate::limits::RECENT_TICKS;
 use crate::rules::Rule;
 use crate::shards::health::cluster_clock::ClusterClock;
 use crate::shards::health::cluster_view::{ClusterView, Findings};
+use crate::shards::health::failed_dials::{FailedDials, Probes};
 use crate::shards::health::impaired_members::{self, SlowMembers};
 use crate::shards::health::lagging_members::{LaggingMembers, with_lagging_voters};
 use crate::shards::health::links::{self, BrokenLinks};
@@ -32,7 +33,6 @@ use crate::shards::health::move_progress::{MoveTracker, StalledMoves};
 use crate::shards::health::readiness::ReplicaReadiness;
 use crate::shards::health::reporter::{self, ReportTimer};
 use crate::shards::health::silence::SilenceTracker;
-use crate::shards::health::unreliable_links::{LinkCounters, UnreliableLinks};
 use crate::shards::health::witness::{Connectivity, Witness};
 use crate::shards::registry::ReplicaRegistry;
 use crate::shards::storage::files::Holdings;
@@ -82,7 +82,7 @@ pub(crate) struct Coordinator {
     clock: ClusterClock,
     comparison: Comparison,
     readiness: ReplicaReadiness,
-    unreliable_links: UnreliableLinks,
+    failed_dials: FailedDials,
     links: BrokenLinks,
     lagging: LaggingMembers,
     moves: MoveTracker,
@@ -159,7 +159,7 @@ impl Coordinator {
             clock: ClusterClock::default(),
             comparison: Comparison::default(),
             readiness,
-            unreliable_links: UnreliableLinks::default(),
+            failed_dials: FailedDials::default(),
             links: BrokenLinks::default(),
             lagging: LaggingMembers::default(),
             moves: MoveTracker::default(),
@@ -188,8 +188,8 @@ impl Coordinator {
     }
 
     /// The driver calls this before each tick.
-    pub(super) fn observe_links(&mut self, counters_of: impl Fn(MemberId) -> LinkCounters, now: Duration) {
-        self.unreliable_links.observe(&self.config, self.own_id(), &self.reports, counters_of, now);
+    pub(super) fn observe_dials(&mut self, probes_of: impl Fn(MemberId) -> Probes) {
+        self.failed_dials.observe(self.own_id(), &self.reports, probes_of);
     }
 
     /// Returns the current health, and what the driver must do.
@@ -228,7 +228,8 @@ impl Coordinator {
         }
         self.comparison.review(table, registry, reports, now.elapsed);
         self.links.review(reports, &root.membership, self.config.election_timeout, now.elapsed);
-        let slow = &self.slow_members(registry);
+        let slow = lock(registry.meter()).slow_members();
+        let slow = &SlowMembers::from_iter(slow.into_iter().map(|(member, part)| (MemberId(member), part)));
         let impaired = &impaired_members::impaired(reports, slow, &self.links);
         let lagging = &with_lagging_voters(table, reports);
         let mut stalled = self.moves.review(&self.config, table, reports, impaired, now.elapsed);
@@ -312,13 +313,6 @@ impl Coordinator {
         self.journal_hung_at.is_some_and(|time| now <= time + self.config.tick() * RECENT_TICKS as u32)
     }
 
-    /// The slow members, and what each one waits for.
-    fn slow_members(&self, registry: &ReplicaRegistry) -> SlowMembers {
-        let reported = self.reports.iter().filter_map(|(member, report)| Some((member.0, report.delay()?)));
-        let slow = lock(registry.meter()).slow_members(reported);
-        slow.into_iter().map(|(member, part)| (MemberId(member), part)).collect()
-    }
-
     /// False while an earlier proposal of this version is probably still on its way.
     fn may_propose(&self, version: u64, now: Duration) -> bool {
         self.last_proposal.is_none_or(|last| last.table_version != version || now >= last.retry_at)
@@ -334,10 +328,11 @@ impl Coordinator {
     ) -> MemberReport {
         let own = self.own_id();
         let heard = self.reports.iter().map(|(member, _)| member);
-        let reliable = heard.filter(|member| !self.unreliable_links.contains(*member));
+        let broken = Vec::from_iter(lock(registry.meter()).broken_links());
+        let reliable =
+            heard.filter(|member| !broken.contains(&member.0) && !self.failed_dials.contains(*member));
         let mut report = MemberReport {
             heard: BTreeSet::from_iter(reliable.chain([own])).into_iter().map(|id| id.0).collect(),
-            delay_micros: Some(lock(registry.meter()).usual_waits().longest().as_micros() as u64),
             clock: Some(now.wall),
             agreed_time: self.clock.agreed_time(now),
             hears_no_clock_ahead: !self.clock.hears_clock_ahead(),

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use super::context::{Context, Step};
 use crate::Refusal;
-use crate::group::conf_change_requests::{MAJORITY_WAIT, MAJORITY_WAIT_TICKS};
-use crate::group::view::View;
+use crate::group::membership::conf_change_requests::{MAJORITY_WAIT, MAJORITY_WAIT_TICKS};
+use crate::group::status::view::View;
 use crate::shards::health::reporter::describe;
 use crate::wire::ids::{MemberId, ReplicaId};
 use crate::wire::report::LeaderReport;

@@ -3,7 +3,7 @@
 //! The table is the one home of the fact that a replica differs. Only a [comparison](super::comparison) of the answers and an
 //! [operator](super::verdicts) change it. A replica that differs
 //!
-//! - sends no snapshot, which its [log](crate::group::log) sees to, and gives up its leadership;
+//! - sends no snapshot, which its [log](crate::group::storage::log) sees to, and gives up its leadership;
 //! - passes its difference on to its [copies](crate::apply::checks::Checks::inherited_difference), whenever they arrive;
 //! - has no say in a comparison;
 //! - relays the calls of its member.

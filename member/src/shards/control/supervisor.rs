@@ -9,12 +9,12 @@ use bytes::Bytes;
 
 use super::coordinator::{Coordinator, Directive};
 use crate::apply::work::Caller;
-use crate::group::conf_change_requests::ConfChangeRequest;
+use crate::group::calls::submitter::Submitter;
+use crate::group::membership::conf_change_requests::ConfChangeRequest;
 use crate::group::ports::Input;
-use crate::group::submitter::Submitter;
+use crate::group::status::view::View;
 use crate::group::time::Now;
-use crate::group::view::View;
-use crate::shards::health::unreliable_links::LinkCounters;
+use crate::shards::health::failed_dials::Probes;
 use crate::shards::health::witness::Connectivity;
 use crate::shards::root_group::RootGroup;
 use crate::shards::router::{Router, Signal};
@@ -33,7 +33,7 @@ const STOP_ELECTIONS_MAX: u32 = 2;
 pub(crate) trait SupervisorPorts {
     fn now(&self) -> Now;
     fn connectivity(&self, member: MemberId) -> Connectivity;
-    fn link_counters(&self, member: MemberId) -> LinkCounters;
+    fn probes(&self, member: MemberId) -> Probes;
     /// The response is ignored, because the next report makes up for a lost one.
     fn send_report(&mut self, member: MemberId, report: Bytes);
     /// Queues a task for the thread of the own logs.
@@ -146,7 +146,7 @@ impl<S: Sharded> Supervisor<S> {
         let now = ports.now();
         let table = self.router.table();
         let root = self.root.view();
-        self.coordinator.observe_links(|member| ports.link_counters(member), now.elapsed);
+        self.coordinator.observe_dials(|member| ports.probes(member));
         let connectivity = |member| ports.connectivity(member);
         let (health, directives) =
             self.coordinator.tick(&table, &root, self.router.registry(), connectivity, now)?;

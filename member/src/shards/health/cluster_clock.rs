@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use super::member_reports::MemberReports;
-use crate::group::clock::majority_time;
+use crate::group::calls::clock::majority_time;
 use crate::group::time::{Now, Reading};
 use crate::rules::Rule;
 use crate::wire::ids::MemberId;

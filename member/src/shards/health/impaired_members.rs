@@ -12,8 +12,8 @@ use crate::wire::ids::MemberId;
 /// One broken link makes no member impaired, because each of its ends can still follow the leaders at the other members.
 const BROKEN_LINKS_MIN: usize = 2;
 
-/// The slow members, each with what it waits for if it says so.
-pub(crate) type SlowMembers = BTreeMap<MemberId, Option<Part>>;
+/// The slow members, each with what it waits for.
+pub(crate) type SlowMembers = BTreeMap<MemberId, Part>;
 
 /// The members that are slow, whose state machine hangs, or that have broken links to at least half of the others. They get a new
 /// replica only in a repair, and only if no other member can take it.

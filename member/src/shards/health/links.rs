@@ -1,4 +1,5 @@
-//! Finds the broken links between members that run, from the lists in which each member reports whom it hears.
+//! Collects the broken links between members that run, from the lists in which each member reports whom it hears. A member leaves
+//! out those whose link its [meter](crate::group::delay) calls broken, and those that it [cannot dial](super::failed_dials).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -5,9 +5,9 @@
 //! |---|---|
 //! | [`reporter`] | makes this member's report |
 //! | [`witness`] | adds for how long this member has not heard the others |
-//! | [`unreliable_links`] | finds the members whose reports arrive although other connections fail |
+//! | [`failed_dials`] | finds the members that are heard, and cannot be dialled |
 //! | [`member_reports`] | keeps the last report of each member |
-//! | [`links`] | finds the broken links |
+//! | [`links`] | collects the broken links of all members |
 //! | [`impaired_members`], [`silence`] | find the members that get no replicas, and those that lose theirs |
 //! | [`lagging_members`] | finds the members that keep shards under-replicated for long |
 //! | [`move_progress`] | finds the replica moves that make no progress |
@@ -19,6 +19,7 @@
 
 pub(crate) mod cluster_clock;
 pub(crate) mod cluster_view;
+pub(crate) mod failed_dials;
 pub(crate) mod impaired_members;
 pub(crate) mod lagging_members;
 pub(crate) mod links;
@@ -28,6 +29,5 @@ pub(crate) mod move_progress;
 pub(crate) mod readiness;
 pub(crate) mod reporter;
 pub(crate) mod silence;
-pub(crate) mod unreliable_links;
 pub(crate) mod witness;
 mod zones;

@@ -6,7 +6,7 @@
 //! A member that has lost its disk returns as a new member, without replicas. The shards that it had are then short of a replica, and
 //! the stop of a second member would take their majorities. So after such a start the member waits for the repair.
 
-use crate::group::readiness::{Readiness, Unready};
+use crate::group::health::readiness::{Readiness, Unready};
 use crate::shards::control::context::Context;
 use crate::shards::table::Row;
 

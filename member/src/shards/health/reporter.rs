@@ -7,8 +7,8 @@ use raft::StateRole;
 
 use super::member_reports::REPORT_TICKS;
 use crate::Config;
+use crate::group::status::view::View;
 use crate::group::time::Now;
-use crate::group::view::View;
 use crate::limits::ELECTION_TICKS;
 use crate::shards::registry::{ReplicaInfo, ReplicaRegistry};
 use crate::shards::storage::part::Part;

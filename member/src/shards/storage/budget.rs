@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use super::disk_space::DiskSpace;
 use crate::Config;
-use crate::group::resource_limits::{DiskTrouble, Footprint, ResourceLimits};
+use crate::group::storage::resource_limits::{DiskTrouble, Footprint, ResourceLimits};
 use crate::limits::limits;
 use crate::rules::Rule;
 

@@ -12,7 +12,7 @@
 //!
 //! 1. **Joining.** The planner's `begin_move` adds a replica at B to [`Row::replicas`], and names it in [`Row::joining`].
 //!    - B's coordinator creates the replica with an empty log (`create_replicas`, [`Table::first_base`]).
-//!    - The shard's leader adds the replica as a learner ([`placement`](crate::group::placement)), sends it a snapshot, and
+//!    - The shard's leader adds the replica as a learner ([`placement`](crate::group::membership::placement)), sends it a snapshot, and
 //!      promotes it when it has caught up. The shard now has one voter more than before.
 //! 2. **Retired.** The leader's [report](crate::shards::health::reporter) shows that the new replica votes and keeps up, and that a
 //!    majority has applied the promotion. The planner's `advance_move` then moves A's replica to [`Row::retired`].
@@ -39,7 +39,7 @@ use std::collections::BTreeMap;
 
 use crate::apply::checks::Verdict;
 use crate::cluster::open::FIRST;
-use crate::group::placement::{Target, TargetReplica};
+use crate::group::membership::placement::{Target, TargetReplica};
 use crate::rules::Rule;
 use crate::snapshot::base::MemberBase;
 use crate::snapshot::checkpoint::{Checkpoint, SnapshotHead, SnapshotMeta};

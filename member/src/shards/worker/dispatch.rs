@@ -11,7 +11,7 @@ use raftring::raftpb::Message;
 
 use super::traffic::{Forward, Outputs, ShardEvent};
 use crate::apply::work::Work;
-use crate::group::batch_outcome::{BATCH_TIMEOUT, outcome_of, outcome_of_unsent};
+use crate::group::calls::batch_outcome::{BATCH_TIMEOUT, outcome_of, outcome_of_unsent};
 use crate::shards::calls::relay::RequestOutcome;
 use crate::shards::calls::relay_server::Incoming;
 use crate::shards::router::Router;

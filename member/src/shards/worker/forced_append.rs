@@ -9,8 +9,8 @@ use raftring::raftpb::{ConfChange, Entry, EntryType, Message, MessageType};
 
 use crate::StateMachine;
 use crate::cluster::gap;
+use crate::group::membership::placement::{Target, TargetReplica, unremoved};
 use crate::group::node::Node;
-use crate::group::placement::{Target, TargetReplica, unremoved};
 use crate::rules::mutant;
 use crate::shards::table::Table;
 use crate::wire::ids::ReplicaId;

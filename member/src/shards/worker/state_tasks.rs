@@ -65,6 +65,11 @@ impl<S: Sharded> WorkQueue<S> {
         self.work.iter().any(|work| matches!(work, Work::Restore(_)))
     }
 
+    #[cfg(all(test, feature = "simulator"))]
+    pub(crate) fn has_read(&self) -> bool {
+        self.work.iter().any(|work| matches!(work, Work::Read(_)))
+    }
+
     /// The work for the present task. Later work gets another task, so that a busy shard starves no other.
     pub(crate) fn take_work(&mut self) -> Vec<Work<S>> {
         assert!(matches!(self.phase, Phase::Busy), "work is taken without the applier");

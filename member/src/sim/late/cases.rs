@@ -1,8 +1,9 @@
 //! One case for each rule about late members. Each passes, and fails without its rule.
 
 use super::load::Load;
+use super::resting::join_over_narrow_link;
 use super::scales::{Direction, Lateness, byte_nanos};
-use super::{Build, Subject, in_regions};
+use super::{Build, Subject, in_regions, restart_in_turn};
 use crate::Problem;
 use crate::rules::Rule;
 use crate::sim::Broken;
@@ -11,6 +12,7 @@ use crate::sim::faults::End;
 use crate::sim::history::check;
 use crate::sim::network::Cut;
 use crate::sim::sweeps::{assert_is_noticed, without};
+use crate::sim::tcp::CERTAIN;
 use crate::sim::world::{FOR_EVER, MS, SECOND, World};
 
 /// These writes need about 700 kbit/s of a leader's uplink, and a fifth of that at a follower.
@@ -252,7 +254,7 @@ pub(in crate::sim) fn replace_leader_that_cannot_even_yield<C: Subject>(
 
 pub(in crate::sim) fn both_ends_of_a_broken_link_follow_and_name_it<C: Subject>(build: Build<C>) {
     assert_needs(
-        Rule::EchoFindsBrokenLink,
+        Rule::LateLinkIsBroken,
         build,
         |_| {},
         |world, load, one| {
@@ -269,5 +271,98 @@ pub(in crate::sim) fn both_ends_of_a_broken_link_follow_and_name_it<C: Subject>(
                 format!("{problems:?}")
             })
         },
+    );
+}
+
+/// scylladb/scylladb#16410.
+pub(in crate::sim) fn both_ends_of_a_slow_link_follow_and_name_it<C: Subject>(build: Build<C>) {
+    assert_needs(
+        Rule::LateLinkIsBroken,
+        build,
+        |_| {},
+        |world, load, one| {
+            let other = usize::from(one == 0);
+            for direction in [Direction::Out, Direction::In] {
+                Lateness::Link { direction, delay: 75 * MS, loss: CERTAIN / 10 }.begin(world, one);
+            }
+            load.run(world, 15 * SECOND)?;
+            let broken = Problem::BrokenLink(world.url(one.min(other)), world.url(one.max(other)));
+            for _ in 0..90 {
+                load.run(world, SECOND)?;
+                let leaders = C::leaders(world);
+                let do_ends_follow =
+                    leaders.iter().all(|it| it.is_some_and(|(_, at)| at != one && at != other));
+                let problems = C::problems(world);
+                check(do_ends_follow && problems.iter().eq([&broken]), || {
+                    format!("{leaders:?} {problems:?}")
+                })?;
+            }
+            Ok(())
+        },
+    );
+}
+
+/// The appends wait in the queue of one link, which the next leader's would do too.
+pub(in crate::sim) fn a_busy_link_is_not_broken<C: Subject>(build: Build<C>) {
+    let outcome = run(
+        build,
+        |_| {},
+        |world, load, leader| {
+            let before = first_leader(world);
+            let follower = usize::from(leader == 0);
+            load.callers.retain(|at| *at != follower);
+            load.write_bytes = 16 << 10;
+            load.hot_percent = 100;
+            Lateness::Bandwidth(Direction::In, 3_500_000).begin(world, follower);
+            for _ in 0..60 {
+                load.run(world, SECOND)?;
+                check(C::problems(world).is_empty(), || format!("{:?}", C::problems(world)))?;
+            }
+            check(first_leader(world) == before, || world.describe())
+        },
+    );
+    assert_eq!(outcome, Ok(()));
+}
+
+/// cockroachdb/cockroach#120519.
+pub(in crate::sim) fn a_member_with_slow_queries_yields_and_is_named<C: Subject>(build: Build<C>) {
+    assert_needs(
+        Rule::QueryIsTimed,
+        build,
+        |_| {},
+        |world, load, late| {
+            load.reads_percent = 100;
+            Lateness::Query(50 * MS).begin(world, late);
+            load.run(world, 15 * SECOND)?;
+            let is_named = C::problems(world).into_iter().eq([Problem::SlowMember(world.url(late))]);
+            check(is_named && first_leader(world).1 != Some(late), || format!("{:?}", C::problems(world)))
+        },
+    );
+}
+
+/// cockroachdb/cockroach#101321.
+pub(in crate::sim) fn a_slow_member_stays_named_through_a_rolling_restart<C: Subject>(build: Build<C>) {
+    assert_needs(
+        Rule::SuspectYieldsToNewMember,
+        build,
+        |_| {},
+        |world, load, late| {
+            load.callers.retain(|at| *at != late);
+            Lateness::Sync(100 * MS).begin(world, late);
+            load.run(world, 30 * SECOND)?;
+            restart_in_turn(world, load, &load.callers.clone(), 3 * SECOND)?;
+            let is_named = C::problems(world).into_iter().eq([Problem::SlowMember(world.url(late))]);
+            let leads = C::leaders(world).iter().flatten().any(|(_, at)| *at == late);
+            check(is_named && !leads, || format!("{:?} {}", C::problems(world), world.describe()))
+        },
+    );
+}
+
+pub(in crate::sim) fn the_snapshots_of_a_new_member_are_no_fault<C: Subject>(build: Build<C>) {
+    assert_needs(
+        Rule::OwnSnapshotIsNoFault,
+        build,
+        |_| {},
+        |world, load, _| join_over_narrow_link(world, load, 200 * MS, 10 * SECOND),
     );
 }

@@ -1,4 +1,4 @@
-//! A steady load of writes, which arrive whether or not earlier ones are answered.
+//! A steady load of calls, which arrive whether or not earlier ones are answered.
 
 use super::Subject;
 use crate::sim::Broken;
@@ -11,6 +11,8 @@ pub(super) struct Load {
     pub(super) write_bytes: usize,
     /// This many of a hundred writes go to the first shard, and the others to any.
     pub(super) hot_percent: u64,
+    /// This many reads come with a hundred writes.
+    pub(super) reads_percent: u64,
     /// The load has its own random numbers, so that two runs get the same writes.
     draw: Box<dyn FnMut(u64) -> u64>,
     next_write: u64,
@@ -32,6 +34,7 @@ impl Load {
             writes_per_second,
             write_bytes,
             hot_percent: 0,
+            reads_percent: 0,
             draw,
             next_write: 0,
             pauses: Vec::new(),
@@ -63,6 +66,9 @@ impl Load {
                 let at = self.callers[(self.draw)(self.callers.len() as u64) as usize];
                 let key = if (self.draw)(100) < self.hot_percent { 0 } else { (self.draw)(u64::MAX) };
                 C::write(world, at, key, self.write_bytes);
+                if self.reads_percent > 0 && (self.draw)(100) < self.reads_percent {
+                    C::read(world, at, key);
+                }
                 self.next_write += (self.draw)(2 * SECOND / self.writes_per_second);
             }
         }

@@ -34,9 +34,11 @@ pub(super) const LIMITS: Limits = Limits {
 };
 
 const WRITES_PER_SECOND: u64 = 20;
+const READS_PERCENT: u64 = 50;
 
 /// The writes of this time after the onset do not count.
 const GRACE: u64 = 15 * SECOND;
+const RESTART_TIME_MAX: u64 = 30 * SECOND;
 const MEASURED: u64 = 25 * SECOND;
 
 /// The late run's p99 may exceed twice the twin's by this.
@@ -52,6 +54,14 @@ pub(super) trait Subject: Cluster {
     fn start(world: &mut World<'_, Self>) -> Result<(), Broken>;
 
     fn write(world: &mut World<'_, Self>, at: usize, key: u64, bytes: usize);
+
+    fn read(world: &mut World<'_, Self>, at: usize, key: u64);
+
+    /// Stops a member gracefully. It starts again by itself.
+    fn stop(world: &mut World<'_, Self>, at: usize);
+
+    /// True if the member at this machine takes calls.
+    fn serves(world: &World<'_, Self>, at: usize) -> bool;
 
     /// The term and the leader's machine of each group that gets writes.
     fn leaders(world: &World<'_, Self>) -> Vec<Option<(u64, usize)>>;
@@ -74,7 +84,29 @@ fn in_regions(draw: &mut impl FnMut(u64) -> u64, round_trip_min: u64, round_trip
     tcp
 }
 
-/// The member that leads the first group vanishes, or is late in these ways.
+/// Restarts these members in turn, each `gap` after the last one is back. They get no calls meanwhile.
+fn restart_in_turn<C: Subject>(
+    world: &mut World<'_, C>,
+    load: &mut Load,
+    members: &[usize],
+    gap: u64,
+) -> Result<(), Broken> {
+    for &at in members {
+        load.callers.retain(|caller| *caller != at);
+        let life = world.machines[at].life;
+        let deadline = world.now + RESTART_TIME_MAX;
+        C::stop(world, at);
+        while world.machines[at].life == life || !C::serves(world, at) {
+            check(world.now < deadline, || format!("machine {at} does not restart: {}", world.describe()))?;
+            load.run(world, SECOND / 10)?;
+        }
+        load.callers.push(at);
+        load.run(world, gap)?;
+    }
+    Ok(())
+}
+
+/// The member that leads the first group vanishes, or is late in these ways. In the second case the others may also be restarted.
 fn run_with<C: Subject>(
     build: Build<C>,
     seed: u64,
@@ -88,10 +120,16 @@ fn run_with<C: Subject>(
     C::start(world)?;
     let bytes = between(&mut draw, 16, 2 << 10) as usize;
     let mut load = Load::new(seed, C::members(world), WRITES_PER_SECOND, bytes);
+    load.reads_percent = READS_PERCENT;
     load.run(world, 3 * SECOND)?;
 
     let (_, victim) = C::leaders(world)[0].ok_or("a group has no leader")?;
-    load.callers.retain(|at| *at != victim);
+    let others = Vec::from_iter(load.callers.iter().copied().filter(|at| *at != victim));
+    // Both ends of a bad link are healthy, so their calls count too.
+    let is_link = |way: &Lateness| matches!(way, Lateness::Link { .. });
+    if !matches!(ways, Some([way]) if is_link(way)) {
+        load.callers.clone_from(&others);
+    }
     world.print(format_args!("machine {victim} is late: {ways:?}"));
     for way in ways.unwrap_or_default() {
         way.begin(world, victim);
@@ -103,6 +141,10 @@ fn run_with<C: Subject>(
         world.machines[victim].cut_off(FOR_EVER);
         world.machines[victim].paused_until = FOR_EVER;
     }
+    if ways.is_some_and(|ways| ways.iter().all(|way| way.outlasts_restarts())) && draw(4) == 0 {
+        load.run(world, GRACE)?;
+        restart_in_turn(world, &mut load, &others, between(&mut draw, SECOND / 2, 15 * SECOND))?;
+    }
     for second in 0..(GRACE + MEASURED) / SECOND {
         world.stopwatch.is_running = second * SECOND >= GRACE;
         load.run(world, SECOND)?;
@@ -110,7 +152,7 @@ fn run_with<C: Subject>(
     }
     world.stopwatch.is_running = false;
     let end = world.now + 6 * SECOND;
-    while world.stopwatch.has_open_writes() && world.now < end {
+    while world.stopwatch.has_open_calls() && world.now < end {
         load.run(world, SECOND / 10)?;
     }
     Ok(world.stopwatch.figures())

@@ -9,11 +9,13 @@ use crate::Problem;
 use crate::sim::Broken;
 use crate::sim::counts::Counts;
 use crate::sim::history::check;
+use crate::sim::tcp::Line;
 use crate::sim::world::{MS, SECOND, World, draws};
 
 /// A member that was late once leads again after 70 s.
 const SETTLING: u64 = 100 * SECOND;
 const RESTING: u64 = 80 * SECOND;
+const JOINING: u64 = 60 * SECOND;
 
 /// Even with an [`Exception`], a leadership returns and leaves again at most twice, because suspicions grow longer.
 const EXCEPTED_MOVES_MAX: usize = 4;
@@ -69,6 +71,7 @@ pub(in crate::sim) fn rest<C: Subject>(
 
     let mut load = Load::new(seed, C::members(world), writes_per_second, bytes as usize);
     load.hot_percent = draw(100);
+    load.reads_percent = draw(100);
     world.print(format_args!("{writes_per_second} writes/s of {bytes} bytes, overloaded: {is_overloaded}"));
     world.print(format_args!(
         "fsync: {} us, apply: {apply_time} us, hot: {} %",
@@ -81,12 +84,38 @@ pub(in crate::sim) fn rest<C: Subject>(
     } else {
         None
     };
-    check_rest(world, load, exception)
+    check_rest(world, &mut load, exception)?;
+    if exception.is_none() && draw(2) == 0 {
+        let buffer = between(&mut draw, 20 * MS, 500 * MS);
+        join_over_narrow_link(world, &mut load, buffer, between(&mut draw, SECOND, 15 * SECOND))?;
+    }
+    Ok(())
+}
+
+/// The snapshots for a new member fill the buffer of its link, and no member or link is named for that.
+pub(super) fn join_over_narrow_link<C: Subject>(
+    world: &mut World<'_, C>,
+    load: &mut Load,
+    buffer: u64,
+    snapshot_time: u64,
+) -> Result<(), Broken> {
+    let at = C::members(world).len();
+    if at == world.machines.len() {
+        return Ok(());
+    }
+    let tcp = world.network.tcp.as_mut().ok_or("no lines")?;
+    tcp.downlinks[at] = Line { buffer, snapshot_time, ..Line::default() };
+    world.switch_on(at);
+    for _ in 0..JOINING / SECOND {
+        load.run(world, SECOND)?;
+        check(C::problems(world).is_empty(), || format!("a join brings {:?}", C::problems(world)))?;
+    }
+    check(C::serves(world, at), || format!("the new member does not serve: {}", world.describe()))
 }
 
 fn check_rest<C: Subject>(
     world: &mut World<'_, C>,
-    mut load: Load,
+    load: &mut Load,
     exception: Option<Exception>,
 ) -> Result<(), Broken> {
     let mut watch = |world: &mut World<'_, C>| {

@@ -29,6 +29,13 @@ pub(super) enum Lateness {
         period: u64,
     },
     Apply(u64),
+    Query(u64),
+    /// One direction of the link to one other member has this delay, and loses this many packets in a million.
+    Link {
+        direction: Direction,
+        delay: u64,
+        loss: u64,
+    },
 }
 
 /// A number between these two, of which each order of magnitude is equally likely.
@@ -44,7 +51,7 @@ pub(super) const fn byte_nanos(bits_per_second: u64) -> u64 {
 impl Lateness {
     pub(super) fn draw(draw: &mut impl FnMut(u64) -> u64) -> Self {
         let direction = if draw(2) == 0 { Direction::Out } else { Direction::In };
-        match draw(10) {
+        match draw(14) {
             0..2 => Self::Delay(direction, between(draw, MS, 10 * SECOND)),
             2..4 => Self::Loss(direction, between(draw, CERTAIN / 10_000, CERTAIN)),
             4..6 => Self::Bandwidth(direction, between(draw, 1_000, 100_000_000)),
@@ -54,7 +61,13 @@ impl Lateness {
                 let length = between(draw, 5 * MS, 10 * SECOND);
                 Self::Pauses { length, period: length * between(draw, 110, 10_000) / 100 }
             }
-            _ => Self::Apply(between(draw, MS / 10, 10 * SECOND)),
+            9 => Self::Apply(between(draw, MS / 10, 10 * SECOND)),
+            10 => Self::Query(between(draw, MS / 10, 10 * SECOND)),
+            _ => Self::Link {
+                direction,
+                delay: between(draw, MS, 10 * SECOND),
+                loss: between(draw, CERTAIN / 10_000, CERTAIN),
+            },
         }
     }
 
@@ -71,13 +84,22 @@ impl Lateness {
     pub(super) const fn stalls_rarely(self) -> bool {
         match self {
             Self::Loss(_, loss) => loss < CERTAIN / 25,
+            // A link counts only when its stalls are usual.
+            Self::Link { delay, loss, .. } => delay < 100 * MS && loss < CERTAIN / 5,
             Self::Pauses { length, period } => length < SECOND && period > 2 * SECOND && period > 10 * length,
             _ => false,
         }
     }
 
-    /// Begins everything but the pauses.
+    /// False for a link, whose delay counts as its distance after a restart. Also false for a fault that shows only while its member
+    /// leads: the restarts take as long as the first suspicion, and the member then tries to lead again.
+    pub(super) const fn outlasts_restarts(self) -> bool {
+        !matches!(self, Self::Link { .. } | Self::Query(_) | Self::Bandwidth(Direction::Out, _))
+    }
+
+    /// Begins everything but the pauses. A link leads to the first other machine.
     pub(super) fn begin<C: Cluster>(self, world: &mut World<'_, C>, at: usize) {
+        let next = usize::from(at == 0);
         let tcp = world.network.tcp.as_mut().expect("the network is like TCP");
         let lines = [&mut tcp.uplinks[at], &mut tcp.downlinks[at]];
         let line = |direction: Direction| -> &mut Line {
@@ -89,6 +111,11 @@ impl Lateness {
             Self::Bandwidth(direction, bits) => line(direction).byte_nanos = byte_nanos(bits),
             Self::Sync(time) => world.machines[at].slow_syncs = (time, FOR_EVER),
             Self::Apply(time) => world.machines[at].apply_time = time,
+            Self::Query(time) => world.machines[at].query_time = time,
+            Self::Link { direction, delay, loss } => {
+                let (from, to) = if matches!(direction, Direction::Out) { (at, next) } else { (next, at) };
+                tcp.paths[from][to] = Line { delay, loss, ..Line::default() };
+            }
             Self::CpuShare(_) | Self::Pauses { .. } => {}
         }
     }

@@ -5,7 +5,7 @@ use super::run::Shape;
 use super::threads::Thread;
 use crate::Failure;
 use crate::disk::Dir as _;
-use crate::group::resource_limits::ResourceLimits;
+use crate::group::storage::resource_limits::ResourceLimits;
 use crate::limits::{Limits, limits};
 use crate::rules::Rule;
 use crate::shards::storage::files;

@@ -5,8 +5,8 @@ use std::mem;
 use super::World;
 use super::state::{is_flawed_answer, number_in};
 use crate::apply::work::Caller;
+use crate::group::calls::reads::Reader;
 use crate::group::ports::Input;
-use crate::group::reads::Reader;
 use crate::sim::Broken;
 use crate::sim::operator::{begin, poll};
 use crate::wire::command::{Command, Kind};
@@ -148,6 +148,7 @@ impl World<'_> {
 
     pub(super) fn read(&mut self, at: usize, shard: u16) {
         let number = self.next_number();
+        self.stopwatch.begin(number, self.now);
         let seen = self.cluster.histories[usize::from(shard)].seen;
         self.begin_call(at, shard, CallKind::Read { seen }, number, RelayedCall::default(), None);
     }

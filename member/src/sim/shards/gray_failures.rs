@@ -218,8 +218,10 @@ fn a_state_machine_that_hangs_shortly_before_its_replica_is_dropped_is_named() {
 #[test]
 #[ignore = "long"]
 fn replicas_move_beside_a_member_that_cannot_be_dialled_or_loses_large_packets() {
-    let rules = [Rule::UnreliableLinkIsBroken, Rule::StuckLeaderForcesTransfer];
-    for (impairment, rules) in [(Impairment::Undialable(1), &rules[..1]), (Impairment::BlackHole(1), &rules)]
+    let rules =
+        [Rule::UndialableLinkIsBroken, Rule::LostBulkStreamBreaksLink, Rule::StuckLeaderForcesTransfer];
+    for (impairment, rules) in
+        [(Impairment::Undialable(1), &rules[..1]), (Impairment::BlackHole(1), &rules[1..])]
     {
         assert_needs(rules, Shape::SPREAD, |world| {
             world.lead_root(1)?;

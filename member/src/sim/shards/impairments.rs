@@ -94,7 +94,7 @@ impl World<'_> {
         self.advance_to(self.faults_end + 7 * SECOND)?;
         // A member that had a fault is rightly named as long as it remembers its waits, even if no other member has named it yet.
         let remembers_fault =
-            |member: &Member| lock(member.registry.meter()).usual_waits().longest() > HEALTHY_WAIT_MAX;
+            |member: &Member| lock(member.registry.meter()).response().usual.longest() > HEALTHY_WAIT_MAX;
         self.poll_until(|world| {
             let is_forgotten = world.now >= world.faults_end + MEMORY
                 || !world.members().any(|(_, member)| remembers_fault(member));

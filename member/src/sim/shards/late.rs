@@ -15,7 +15,7 @@ use crate::sim::late::{self, LIMITS, LOG_BYTES, Subject, cases};
 use crate::sim::sweeps::assert_each_seed_passes;
 use crate::sim::world::FOR_EVER;
 
-const SHARDS: u16 = 3;
+pub(super) const SHARDS: u16 = 3;
 
 impl Subject for WithShards {
     fn members(world: &World<'_>) -> Vec<usize> {
@@ -28,6 +28,18 @@ impl Subject for WithShards {
 
     fn write(world: &mut World<'_>, at: usize, key: u64, bytes: usize) {
         world.write_padded(at, (key % u64::from(SHARDS)) as u16, None, bytes);
+    }
+
+    fn read(world: &mut World<'_>, at: usize, key: u64) {
+        world.read(at, (key % u64::from(SHARDS)) as u16);
+    }
+
+    fn stop(world: &mut World<'_>, at: usize) {
+        world.stop(at);
+    }
+
+    fn serves(world: &World<'_>, at: usize) -> bool {
+        world.is_running(at)
     }
 
     fn leaders(world: &World<'_>) -> Vec<Option<(u64, usize)>> {
@@ -58,11 +70,11 @@ fn build(seed: u64, shape: Shape, counts: &mut Counts) -> World<'_> {
     world
 }
 
-fn everywhere(seed: u64, counts: &mut Counts) -> World<'_> {
+pub(super) fn everywhere(seed: u64, counts: &mut Counts) -> World<'_> {
     build(seed, Shape::EVERYWHERE, counts)
 }
 
-fn spread(seed: u64, counts: &mut Counts) -> World<'_> {
+pub(super) fn spread(seed: u64, counts: &mut Counts) -> World<'_> {
     build(seed, Shape { initial: 4 + seed as usize % 2, ..Shape::SPREAD }, counts)
 }
 
@@ -126,4 +138,30 @@ fn a_fault_that_moves_to_the_next_leader_makes_it_yield_too() {
 #[ignore = "long"]
 fn equally_slow_states_with_few_writes_move_nothing() {
     cases::equally_slow_states_with_few_writes_move_nothing(everywhere);
+}
+
+#[test]
+#[ignore = "long"]
+fn both_ends_of_a_slow_link_follow_and_name_it() {
+    cases::both_ends_of_a_slow_link_follow_and_name_it(everywhere);
+    cases::both_ends_of_a_slow_link_follow_and_name_it(spread);
+}
+
+#[test]
+#[ignore = "long"]
+fn a_member_with_slow_queries_yields_and_is_named() {
+    cases::a_member_with_slow_queries_yields_and_is_named(spread);
+}
+
+#[test]
+#[ignore = "long"]
+fn a_slow_member_stays_named_through_a_rolling_restart() {
+    cases::a_slow_member_stays_named_through_a_rolling_restart(everywhere);
+}
+
+#[test]
+#[ignore = "long"]
+fn the_snapshots_of_a_new_member_are_no_fault() {
+    cases::the_snapshots_of_a_new_member_are_no_fault(everywhere);
+    cases::the_snapshots_of_a_new_member_are_no_fault(spread);
 }

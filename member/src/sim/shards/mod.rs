@@ -29,6 +29,7 @@ mod late;
 mod losses;
 mod mishaps;
 mod moves;
+mod outages;
 mod overload;
 mod ports;
 mod priorities;
@@ -139,6 +140,8 @@ struct App {
     /// The shard and the id of each replica that has rows in the shared database.
     rows: BTreeMap<ReplicaKey, (u16, u64)>,
     hangs_until: BTreeMap<Thread, u64>,
+    /// The root group has the history for operators. Most runs leave that out, because their volumes are tiny.
+    keeps_history: bool,
 }
 
 enum ShardsEvent {
@@ -176,7 +179,7 @@ impl Cluster for WithShards {
     }
 
     fn new_state(machine: &Machine) -> Root {
-        machine.app.process.as_ref().expect("the process runs").root_state()
+        machine.app.process.as_ref().expect("the process runs").root_state(machine.app.keeps_history)
     }
 
     fn note_admitted(world: &mut World<'_>, at: usize) {

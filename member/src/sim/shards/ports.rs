@@ -21,7 +21,7 @@ use crate::disk::{Dir as _, File as _, replace};
 use crate::group::ports::Input;
 use crate::group::time::Now;
 use crate::shards::control::supervisor::SupervisorPorts;
-use crate::shards::health::unreliable_links::LinkCounters;
+use crate::shards::health::failed_dials::Probes;
 use crate::shards::health::witness::Connectivity;
 use crate::shards::storage::disk_tasks::{LogPorts, LogTask};
 use crate::shards::storage::journal::ShardRecord;
@@ -101,14 +101,13 @@ impl SupervisorPorts for Ports<'_, '_> {
         }
     }
 
-    fn link_counters(&self, MemberId(member): MemberId) -> LinkCounters {
+    fn probes(&self, MemberId(member): MemberId) -> Probes {
         const PROBE_INTERVAL: u64 = 4 * SECOND;
         let Self { world, at, .. } = self;
-        let Some(other) = world.machine_of(member) else { return LinkCounters::default() };
-        LinkCounters {
-            timeouts: world.network.read_timeouts(other, *at, world.now),
-            lost_probes: world.now / PROBE_INTERVAL,
-            is_last_probe_lost: other != *at && world.machines[other].refuses_dials,
+        let Some(other) = world.machine_of(member) else { return Probes::default() };
+        Probes {
+            lost: world.now / PROBE_INTERVAL,
+            is_last_lost: other != *at && world.machines[other].refuses_dials,
         }
     }
 

@@ -13,6 +13,7 @@ use super::{App, World};
 use crate::apply::applier::Applier;
 use crate::disk::Dir as _;
 use crate::error::lock;
+use crate::group::history::SharedHistory;
 use crate::shards::calls::application::ShardCalls;
 use crate::shards::control::supervisor::Supervisor;
 use crate::shards::health::cluster_view::ClusterView;
@@ -44,6 +45,7 @@ pub(super) struct Process {
     pub(super) root: Arc<RootHandle>,
     /// The tables that the root group has applied here since the last event.
     pub(super) applied_tables: Arc<Mutex<Vec<Arc<Table>>>>,
+    pub(super) history: SharedHistory,
     /// Set until the member has joined the root group.
     opening: Option<Opening<SimDir>>,
     /// Set from then on.
@@ -100,6 +102,7 @@ pub(super) struct State {
     /// The number of frozen views that are being saved.
     pub(super) views: usize,
     pub(super) is_closed: bool,
+    pub(super) is_in_query: bool,
 }
 
 impl State {
@@ -156,13 +159,14 @@ impl Queues {
 
 impl Process {
     /// Like [`Router::root_state`], and also shows each table to the simulator.
-    pub(super) fn root_state(&self) -> Root {
+    pub(super) fn root_state(&self, keeps_history: bool) -> Root {
         let router = Arc::clone(&self.router);
         let applied = Arc::clone(&self.applied_tables);
-        Root::new(Table::default(), move |table| {
+        let root = Root::new(Table::default(), move |table| {
             router.set_table(&table);
             lock(&applied).push(table);
-        })
+        });
+        if keeps_history { root.with_history(Arc::clone(&self.history)) } else { root }
     }
 }
 
@@ -227,6 +231,7 @@ impl World<'_> {
             queues,
             root: Arc::default(),
             applied_tables: Arc::default(),
+            history: Arc::default(),
             opening: Some(opening),
             member: None,
         });

@@ -9,7 +9,7 @@ use crate::Error;
 use crate::apply::work::Caller;
 use crate::error::lock;
 use crate::group::ports::Input;
-use crate::group::view::View;
+use crate::group::status::view::View;
 use crate::pending::{Calls, Reply};
 use crate::shards::root_group::RootGroup;
 use crate::shards::root_state::Root;

@@ -4,7 +4,7 @@ use super::World;
 use super::moves::assert_needs;
 use super::run::Shape;
 use crate::Error;
-use crate::group::submitter::SubmitTarget as _;
+use crate::group::calls::submitter::SubmitTarget as _;
 use crate::rules::Rule;
 use crate::sim::Broken;
 use crate::sim::faults::End;

@@ -14,9 +14,10 @@ use super::{ShardsEvent, World};
 use crate::apply::applier::Outcome;
 use crate::apply::work::Work;
 use crate::error::{catching, lock};
+use crate::group::calls::reads::Reader;
 use crate::group::ports::Input;
-use crate::group::reads::Reader;
 use crate::limits::limits;
+use crate::rules::Rule;
 use crate::shards::control::supervisor::Supervisor;
 use crate::shards::health::cluster_view::awaited;
 use crate::shards::root_group::RootGroup as _;
@@ -140,6 +141,12 @@ impl World<'_> {
             self.schedule(until.min(self.now + HANG_POLL), at, Event::Own(ShardsEvent::Run(thread)));
             return Ok(Ok(()));
         }
+        if let Thread::State(shard) = thread
+            && self.begins_slow_query(at, shard)
+        {
+            self.schedule(self.now + self.machines[at].query_time, at, Event::Own(ShardsEvent::Run(thread)));
+            return Ok(Ok(()));
+        }
         self.member(at).due.remove(&thread);
         match thread {
             Thread::Supervisor => Ok(self.run_supervisor(at)),
@@ -151,6 +158,15 @@ impl World<'_> {
             }
             Thread::State(shard) => self.run_state(at, shard).map(Ok),
         }
+    }
+
+    /// A task that has a query runs again when that has taken its time.
+    fn begins_slow_query(&mut self, at: usize, shard: u16) -> bool {
+        let is_slow = self.machines[at].query_time > 0;
+        let state = self.state(at, shard);
+        state.is_in_query =
+            is_slow && !state.is_in_query && state.queue.as_ref().is_some_and(|it| it.has_read());
+        state.is_in_query
     }
 
     fn run_supervisor(&mut self, at: usize) -> Result<(), Failure> {
@@ -411,17 +427,21 @@ impl World<'_> {
         };
         let work = queue.take_work();
         self.history_of(at, shard).entries(&work)?;
-        // The task has waited for its first entry, and the next task waits for the others.
-        let entries = work.iter().filter(|work| matches!(work, Work::Apply(..))).count() as u64;
-        if entries > 0 {
-            let took = Duration::from_micros(self.machines[at].apply_time);
-            lock(self.router(at).registry().meter()).note_apply(took);
-        }
+        // The task has waited for its first entry or query, and the next task waits for the others.
         let machine = &mut self.machines[at];
-        if machine.apply_time > 0 {
-            let until = self.now + entries.saturating_sub(1) * machine.apply_time;
-            machine.app.hangs_until.insert(Thread::State(shard), until);
+        let entries = work.iter().filter(|work| matches!(work, Work::Apply(..))).count() as u64;
+        let queries = work.iter().filter(|work| matches!(work, Work::Read(_))).count() as u64;
+        let busy =
+            entries.saturating_sub(1) * machine.apply_time + queries.saturating_sub(1) * machine.query_time;
+        if machine.apply_time + machine.query_time > 0 {
+            machine.app.hangs_until.insert(Thread::State(shard), self.now + busy);
         }
+        let is_query_timed = queries > 0 && machine.config.is_spread() && Rule::QueryIsTimed.holds();
+        let apply_time = Duration::from_micros(entries.min(1) * machine.apply_time);
+        let query_time = Duration::from_micros(if is_query_timed { machine.query_time } else { 0 });
+        let meter = Arc::clone(self.router(at).registry().meter());
+        lock(&meter).note_apply(apply_time);
+        lock(&meter).note_state_wait(query_time);
 
         let flaw = if self.cluster.verdicts.are_flaws_hidden { HIDDEN_FLAW } else { at as u8 + 1 };
         applier.state.1 = if self.machines[at].app.differs == Some(shard) { flaw } else { 0 };

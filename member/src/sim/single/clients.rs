@@ -4,10 +4,10 @@ use raft::StateRole;
 
 use super::{MACHINES, Process, ReadAtOnce, World};
 use crate::apply::work::Caller;
-use crate::group::conf_change_requests::ConfChangeRequest;
+use crate::group::calls::reads::Reader;
+use crate::group::calls::waits::Wait;
+use crate::group::membership::conf_change_requests::ConfChangeRequest;
 use crate::group::ports::Input;
-use crate::group::reads::Reader;
-use crate::group::waits::Wait;
 use crate::limits::{Limits, limits};
 use crate::sim::Broken;
 use crate::sim::history::{List, check};
@@ -122,9 +122,14 @@ impl World<'_> {
     }
 
     pub(super) fn read(&mut self, at: usize) {
+        let number = self.next_number();
+        self.read_with_number(at, number);
+    }
+
+    pub(super) fn read_with_number(&mut self, at: usize, number: u64) {
         let (reply, pending) = begin();
         let read = Box::new(|list: Result<&List, _>| reply.send(list.map(|list| list.writes.len())));
-        let call = Call::Read(self.next_number(), self.history.seen, pending);
+        let call = Call::Read(number, self.history.seen, pending);
         if self.machines[at].process.is_some() {
             self.machines[at].app.calls.push(call);
             self.submit_read(at, read);
@@ -185,7 +190,7 @@ impl World<'_> {
                     Ok(())
                 }
             },
-            Call::Read(number, seen, pending) => match poll(pending)? {
+            Call::Read(number, seen, pending) => match self.timed(*number, poll(pending)?) {
                 Ok(found) => {
                     self.machines[at].app.served[1] = *number;
                     self.counts.reads += 1;

@@ -1,7 +1,7 @@
 //! The faults of a random run, with those that only members without shards meet.
 
 use super::{MACHINES, World};
-use crate::group::conf_change_requests::ConfChangeRequest;
+use crate::group::membership::conf_change_requests::ConfChangeRequest;
 use crate::limits::PROTOCOL;
 use crate::sim::faults::{End, Fault, Strike};
 use crate::sim::threads::GroupThread;

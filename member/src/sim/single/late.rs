@@ -12,6 +12,7 @@ use crate::sim::counts::Counts;
 use crate::sim::history::List;
 use crate::sim::late::{self, LIMITS, LOG_BYTES, Subject, cases};
 use crate::sim::sweeps::{assert_each_seed_passes, without};
+use crate::sim::threads::GroupThread;
 use crate::sim::world::FOR_EVER;
 
 impl Subject for Single {
@@ -26,6 +27,22 @@ impl Subject for Single {
 
     fn write(world: &mut World<'_>, at: usize, _: u64, bytes: usize) {
         world.write(at, bytes, None);
+    }
+
+    fn read(world: &mut World<'_>, at: usize, _: u64) {
+        let number = world.next_number();
+        world.stopwatch.begin(number, world.now);
+        world.read_with_number(at, number);
+    }
+
+    fn stop(world: &mut World<'_>, at: usize) {
+        world.process(at).mail.closed = true;
+        world.wake(at, GroupThread::Raft);
+    }
+
+    fn serves(world: &World<'_>, at: usize) -> bool {
+        let process = world.machines[at].process.as_ref();
+        process.is_some_and(|it| it.view().membership.is_voter(it.identity.id))
     }
 
     fn leaders(world: &World<'_>) -> Vec<Option<(u64, usize)>> {
@@ -118,4 +135,22 @@ fn a_fault_that_looks_like_load_is_excused_only_for_a_while() {
 #[ignore = "long"]
 fn a_new_leader_with_long_pauses_yields() {
     cases::a_new_leader_with_long_pauses_yields(build);
+}
+
+#[test]
+#[ignore = "long"]
+fn both_ends_of_a_slow_link_follow_and_name_it() {
+    cases::both_ends_of_a_slow_link_follow_and_name_it(build);
+}
+
+#[test]
+#[ignore = "long"]
+fn a_busy_link_is_not_broken() {
+    cases::a_busy_link_is_not_broken(build);
+}
+
+#[test]
+#[ignore = "long"]
+fn a_slow_member_stays_named_through_a_rolling_restart() {
+    cases::a_slow_member_stays_named_through_a_rolling_restart(build);
 }

@@ -2,7 +2,7 @@
 
 use super::operations::DATABASE;
 use super::{MACHINES, Process, World};
-use crate::group::conf_change_requests::ConfChangeRequest;
+use crate::group::membership::conf_change_requests::ConfChangeRequest;
 use crate::group::ports::Input;
 use crate::limits::PROTOCOL;
 use crate::sim::Broken;

@@ -4,9 +4,9 @@ use raftring::raft_rs::Member as _;
 
 use super::scenarios::with_cluster;
 use super::{FAULTS_END, MACHINES, Process, World};
-use crate::group::conf_change_requests::ConfChangeRequest;
+use crate::group::calls::reads::Reader;
+use crate::group::membership::conf_change_requests::ConfChangeRequest;
 use crate::group::ports::Input;
-use crate::group::reads::Reader;
 use crate::rules::Rule;
 use crate::sim::Broken;
 use crate::sim::counts::Counts;

@@ -4,9 +4,9 @@ use std::panic::catch_unwind;
 
 use super::scenarios::{assert_needs, with_cluster};
 use super::{FAULTS_END, MACHINES, ReadAtOnce, World};
-use crate::group::conf_change_requests::ConfChangeRequest;
+use crate::group::calls::reads::Reader;
+use crate::group::membership::conf_change_requests::ConfChangeRequest;
 use crate::group::ports::Input;
-use crate::group::reads::Reader;
 use crate::rules::Rule;
 use crate::sim::counts::Counts;
 use crate::sim::history::check;

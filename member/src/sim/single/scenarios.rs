@@ -238,7 +238,7 @@ fn a_late_leader_yields_only_after_the_entries_that_follow_its_snapshot() {
             let before = world.counts.snapshots;
             world.restore_time = 6 * SECOND;
             world.end(follower, End::LostDisk);
-            world.run_for(SECOND)?;
+            world.run_until(|world| world.counts.snapshots > before)?;
             world.machines[leader].slow_syncs = (100 * MS, FOR_EVER);
             world.run_until(|world| world.settled_voters() == MACHINES && world.leader() != Some(leader))?;
             let snapshots = world.counts.snapshots - before;

@@ -6,7 +6,7 @@ use raftring::Tls;
 
 use super::scenarios::assert_needs;
 use super::{FAULTS_END, MACHINES, Machine, Process, World};
-use crate::group::conf_change_requests::ConfChangeRequest;
+use crate::group::membership::conf_change_requests::ConfChangeRequest;
 use crate::group::ports::Input;
 use crate::limits::PROTOCOL;
 use crate::rules::Rule;

@@ -28,7 +28,7 @@ use crate::shards::worker::traffic::{Resumed, ShardEvent};
 use crate::system::directory::{ByteMeter, Directory};
 use crate::system::room::application_bytes;
 use crate::system::snapshots::Sinks;
-use crate::{Failure, Sharded};
+use crate::{Failure, ReplicaKey, Sharded};
 
 /// The pool adds up to this many threads for state machines that hang. If more hang, the other shards wait.
 const HANGING_MAX: usize = 64;
@@ -53,6 +53,7 @@ pub(super) struct Appliers<S: Sharded> {
 /// The tasks of a shard share this, and the last task drops the state machine.
 struct OpenState<S: Sharded> {
     shard: u16,
+    key: ReplicaKey,
     dir: Directory,
     group: Group,
     saving: Arc<Saving>,
@@ -122,7 +123,9 @@ impl<S: Sharded> Appliers<S> {
 
     pub(super) fn sweep(&self) {
         if let Some(sweeper) = &self.sweeper {
-            sweeper.begin_round();
+            let shards = 0..self.router.registry().count();
+            sweeper
+                .begin_round(shards.filter_map(|shard| Some(self.state_of(shard).as_ref()?.key)).collect());
         }
     }
 
@@ -189,6 +192,7 @@ impl<S: Sharded> Appliers<S> {
         let saving = Arc::clone(&resumed.progress.saving);
         let state = OpenState {
             shard,
+            key,
             dir,
             group,
             saving,
@@ -301,14 +305,20 @@ impl<S: Sharded> Appliers<S> {
     /// Returns a job that measures the files of each state machine. It waits for the disk, so it needs its own thread.
     pub(super) fn measure_states(&self) -> impl FnOnce() + Send + use<S> {
         let registry = Arc::clone(self.router.registry());
-        let path_of = |shard| Some((shard, self.state_of(shard).as_ref()?.dir.path().join(STATE)));
-        let paths = Vec::from_iter((0..registry.count()).filter_map(path_of));
-        let database = self.states.database().map(|database| database.path());
+        let describe = |shard| {
+            let state = self.state_of(shard);
+            let state = state.as_ref()?;
+            let row_bytes = self.sweeper.as_ref().map_or(Some(0), |sweeper| sweeper.size_of(state.key));
+            Some((shard, state.dir.path().join(STATE), row_bytes))
+        };
+        let states = Vec::from_iter((0..registry.count()).filter_map(describe));
+        let lacks_size = states.iter().any(|(.., row_bytes)| row_bytes.is_none());
+        let database = self.states.database().filter(|_| lacks_size).map(|database| database.path());
         move || {
-            // Keys are hashed to their shards, so the replicas have about equal shares of a shared database.
-            let share = database.map_or(0, |path| application_bytes(&path) / paths.len().max(1) as u64);
-            for (shard, path) in paths {
-                registry.publish_file_bytes(shard, application_bytes(&path) + share);
+            let equal_share = database.map_or(0, |path| application_bytes(&path) / states.len() as u64);
+            for (shard, path, row_bytes) in states {
+                let bytes = application_bytes(&path).saturating_add(row_bytes.unwrap_or(equal_share));
+                registry.publish_file_bytes(shard, bytes);
             }
         }
     }

@@ -53,6 +53,10 @@ impl<S: Sharded> Database<S> {
         self.application.open(shard, key)
     }
 
+    pub(super) fn size(&self, key: ReplicaKey) -> Option<u64> {
+        self.application.size(key)
+    }
+
     pub(super) fn room_needed(&self) -> u64 {
         self.application.room_needed()
     }

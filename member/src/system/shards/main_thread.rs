@@ -14,10 +14,10 @@ use super::disk_threads::{LogThread, start_journal};
 use super::raft_thread::RaftThread;
 use super::runtime::Runtime;
 use crate::error::catching;
-use crate::group::submitter::Submitter;
+use crate::group::calls::submitter::Submitter;
 use crate::group::time::Now;
 use crate::shards::control::supervisor::{Supervisor, SupervisorPorts};
-use crate::shards::health::unreliable_links::LinkCounters;
+use crate::shards::health::failed_dials::Probes;
 use crate::shards::health::witness::Connectivity;
 use crate::shards::root_state::Root;
 use crate::shards::router::Signal;
@@ -171,13 +171,9 @@ impl<S: Sharded> SupervisorPorts for Ports<'_, S> {
         }
     }
 
-    fn link_counters(&self, member: MemberId) -> LinkCounters {
+    fn probes(&self, member: MemberId) -> Probes {
         let probes = self.transport.probe(member.to_peer(), RoundTripper::Snapshot).unwrap_or_default();
-        LinkCounters {
-            timeouts: self.transport.read_timeouts(member.to_peer(), StreamKind::Msgapp),
-            lost_probes: probes.lost,
-            is_last_probe_lost: probes.healthy == Some(false),
-        }
+        Probes { lost: probes.lost, is_last_lost: probes.healthy == Some(false) }
     }
 
     fn send_report(&mut self, member: MemberId, report: Bytes) {

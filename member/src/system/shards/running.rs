@@ -16,7 +16,7 @@ use crate::apply::progress::Progress;
 use crate::disk::{Dir as _, reserve};
 use crate::error::{catching, lock};
 use crate::group::ports::Input;
-use crate::group::view::View;
+use crate::group::status::view::View;
 use crate::pending::{ANSWERS_FOR, Reply};
 use crate::shards::calls::application::ShardCalls;
 use crate::shards::root_group::RootGroup;

@@ -1,15 +1,16 @@
-//! Frees space in a shared database, in rounds on a thread of its own.
+//! Frees space in a shared database and measures its replicas, in rounds on a separate thread.
 
-use std::sync::Arc;
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use super::database::Database;
 use super::pool::{Pool, PoolSize, Task};
-use crate::error::catching;
+use crate::error::{catching, lock};
 use crate::shards::router::Router;
 use crate::shards::storage::replica_keys::PublishedKeys;
-use crate::{Failure, Sharded};
+use crate::{Failure, ReplicaKey, Sharded};
 
 pub(super) struct Sweeper<S: Sharded> {
     database: Arc<Database<S>>,
@@ -21,6 +22,7 @@ pub(super) struct Sweeper<S: Sharded> {
     is_closed: AtomicBool,
     /// True if the last round has failed, so that only the first failure is logged.
     has_failed: AtomicBool,
+    sizes: Mutex<BTreeMap<ReplicaKey, u64>>,
 }
 
 impl<S: Sharded> Sweeper<S> {
@@ -37,16 +39,17 @@ impl<S: Sharded> Sweeper<S> {
             is_in_round: false.into(),
             is_closed: false.into(),
             has_failed: false.into(),
+            sizes: Mutex::default(),
         })
     }
 
-    /// Does nothing while the last round runs.
-    pub(super) fn begin_round(self: &Arc<Self>) {
+    /// Does nothing while the last round runs. `open` has the keys of the replicas that run.
+    pub(super) fn begin_round(self: &Arc<Self>, open: Vec<ReplicaKey>) {
         // The pool tries again if the system had no thread for it.
         self.thread.tick();
         if !self.is_in_round.swap(true, SeqCst) {
             let this = Arc::clone(self);
-            self.thread.run([Box::new(move || this.run_round()) as Task]);
+            self.thread.run([Box::new(move || this.run_round(&open)) as Task]);
         }
     }
 
@@ -56,7 +59,15 @@ impl<S: Sharded> Sweeper<S> {
         self.thread.finish_all(tick);
     }
 
-    fn run_round(&self) {
+    /// The bytes of a replica's rows at the last round, if the database tells them.
+    pub(super) fn size_of(&self, key: ReplicaKey) -> Option<u64> {
+        lock(&self.sizes).get(&key).copied()
+    }
+
+    fn run_round(&self, open: &[ReplicaKey]) {
+        let measure = || Ok(open.iter().filter_map(|key| Some((*key, self.database.size(*key)?))).collect());
+        let sizes = catching(measure).unwrap_or_default();
+        *lock(&self.sizes) = sizes;
         let deleted = catching(|| self.delete_former_replicas());
         let freed = catching(|| self.keep_room());
         let had_failed = self.has_failed.swap(deleted.is_err() || freed.is_err(), SeqCst);

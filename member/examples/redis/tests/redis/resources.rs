@@ -185,3 +185,18 @@ fn keys_that_were_rewritten_give_their_space_back() {
     }
     eventually(|| cluster.database_bytes(0) < MIB);
 }
+
+#[test]
+#[ignore = "long"]
+fn each_shard_has_its_own_size() {
+    let cluster = Cluster::of_one(4);
+    assert_eq!(cluster.exchange(0, &format!("SET large {};", "x".repeat(200 << 10))), "+OK\r\n");
+    eventually(|| {
+        let table = cluster.ctl("shards --json");
+        let sizes =
+            table.split("\"bytes\":").skip(1).filter_map(|rest| rest.split([',', '}']).next()?.parse().ok());
+        let mut sizes: Vec<u64> = sizes.collect();
+        sizes.sort_unstable();
+        matches!(sizes[..], [_, _, small, large] if small < 10 << 10 && large >= 200 << 10)
+    });
+}

@@ -21,7 +21,7 @@ mod tests;
 
 use std::collections::BTreeSet;
 
-use crate::group::obstacle::MoveObstacle;
+use crate::group::status::obstacle::MoveObstacle;
 use crate::shards::health::member_reports::MemberReports;
 use crate::shards::health::move_progress::StalledMoves;
 use crate::shards::table::{Row, Table};

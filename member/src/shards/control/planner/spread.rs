@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 use super::hosts::{Host, Hosts, tie_breaker};
 use super::{Plan, Situation, first, leaders, suggests_partition};
-use crate::group::obstacle::MoveObstacle;
+use crate::group::status::obstacle::MoveObstacle;
 use crate::rules::Rule;
 use crate::shards::control::sources::Sources;
 use crate::shards::table::{Joining, Placed, Row, Table};
