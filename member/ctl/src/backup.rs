@@ -20,11 +20,11 @@ use crate::interrupt::DroppedAtSignal;
 use crate::operation::{Operation, Outcome, Setback, at_any_member};
 use crate::output::{Output, note};
 use crate::part::Part;
-use crate::partial;
 use crate::shard_calls::{Sources, WORKERS, call_shard, each_shard, lock};
 use crate::shard_health::{counted, short_list};
 use crate::spread::require_spread;
 use crate::survey::Survey;
+use crate::{partial, record};
 
 pub(crate) const NO_CUT: &str = "This is no consistent cut across shards: the backup may have a write to one shard, and lack an earlier write to another.";
 
@@ -63,7 +63,9 @@ pub(crate) fn save(
     skips_failed: bool,
 ) -> Result<(), Problem> {
     let plan = || Plan::new(client, part, skips_failed);
-    if given == Path::new("-") { stream(client, out, plan) } else { save_file(client, out, given, plan) }
+    let result =
+        if given == Path::new("-") { stream(client, out, plan) } else { save_file(client, out, given, plan) };
+    record::failure(client, "backup", result)
 }
 
 fn save_file(
@@ -102,6 +104,7 @@ fn save_file(
     let file = locked.take().and_then(|it| it.file).expect("the file is not taken");
     destination.replace(file, &Contents { is_different: fetched.is_different, ..contents })?;
     drop(locked);
+    plan.record(client, &fetched);
     let (json, lines) = plan.describe(&given.to_string_lossy(), &fetched);
     out.report_done(&json, &Vec::from_iter(lines.iter().map(String::as_str)));
     Ok(())
@@ -135,6 +138,7 @@ fn stream(
         Ok(fetched)
     });
     let fetched = fetched.map_err(|problem: Problem| problem.at("the output is no whole backup"))?;
+    plan.record(client, &fetched);
     let (_, lines) = plan.describe("to standard output", &fetched);
     lines.iter().for_each(|line| note(line));
     if fetched.is_different {
@@ -172,6 +176,18 @@ impl Plan {
             None => fetch_whole(client, &self.survey, target, close_at_signal),
             Some(_) => fetch_shards(client, &self.survey, &self.shards, target, close_at_signal),
         }
+    }
+
+    /// Tells the cluster's history that the backup is saved.
+    fn record(&self, client: &Client, fetched: &Fetched) {
+        let lack = if fetched.is_different {
+            Some("it is from a replica that differs".to_owned())
+        } else if self.skipped.is_empty() {
+            self.part.map(|part| format!("it is only part {part}"))
+        } else {
+            Some(format!("it lacks these shards: {}", short_list(&self.skipped)))
+        };
+        record::success(client, &self.survey, "backup", lack);
     }
 
     fn verify(&self, backup: impl Read) -> Result<(), Failure> {

@@ -58,7 +58,7 @@ impl Problem {
             Failure::NoData => {
                 "this is no data directory of a member: give the one with member.wal".to_owned()
             }
-            Failure::Format(what) => format!("{what} is of a later release: upgrade raftring-ctl"),
+            Failure::Format(what) => format!("{what} comes from a later release: upgrade raftring-ctl"),
             failure => failure.to_string(),
         };
         Exit::Failed.because(problem).at(path.display())

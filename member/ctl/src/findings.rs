@@ -10,6 +10,8 @@ use crate::survey::Survey;
 /// These explain why a zone cannot be lost.
 const OF_ZONES: [&str; 4] = ["missing_zone", "similar_zones", "zone_holds_root_group", "zone_holds_shards"];
 
+const OF_SLOW_MEMBERS: [&str; 4] = ["hung_disk", "hung_state_machine", "lagging_member", "slow_member"];
+
 /// Each member reports its own full disk, also in release 0.4.0.
 const SHOWN_ELSEWHERE: &str = "full_disk";
 
@@ -50,6 +52,12 @@ impl<'a> Findings<'a> {
         let placement = self.all.values().find(|finding| OF_ZONES.contains(&finding.kind.as_str()));
         let reason = placement.map_or("a member is down, or a replica lags", |finding| &finding.reason);
         Some(Err(reason.to_owned()))
+    }
+
+    /// True if the member runs, but is slow, lags or hangs.
+    pub(crate) fn is_slow(&self, url: &str) -> bool {
+        let names_it = |finding: &Finding| finding.reason.split([' ', ',']).any(|word| word == url);
+        self.all.values().any(|finding| OF_SLOW_MEMBERS.contains(&finding.kind.as_str()) && names_it(finding))
     }
 
     fn lines(&self, is_wanted: impl Fn(&Finding) -> bool) -> Vec<String> {

@@ -118,7 +118,7 @@ pub(crate) fn gaps(survey: &Survey) -> Vec<String> {
     if survey.view.shards.is_none() {
         gaps.push("without shards, each member remembers only what has happened since its start".to_owned());
     } else if survey.view.leader.is_none() {
-        gaps.push("nothing is recorded while the root group has no leader".to_owned());
+        gaps.push("the root group has no leader, so this outage and all later events are recorded when it has one again".to_owned());
     }
     gaps
 }

@@ -32,6 +32,7 @@ mod part;
 mod partial;
 mod ready;
 mod rebuild;
+mod record;
 mod recover_shards;
 mod report;
 mod shard_calls;
@@ -42,6 +43,7 @@ mod spread;
 mod status;
 mod survey;
 mod urls;
+mod verdict;
 mod wait;
 
 use std::process::ExitCode;
@@ -95,13 +97,19 @@ fn run(cli: Cli, out: &Output) -> Result<(), Problem> {
             rebuild::run(&client()?, out, &url, &shards, from.as_deref())
         }
         Command::ChooseReplica { url, shards } => rebuild::choose(&client()?, out, &url, &shards),
-        Command::Check { shards } => check::run(&client()?, out, &shards),
+        Command::Check { shards } => {
+            let client = client()?;
+            record::outcome(&client, "check", check::run(&client, out, &shards))
+        }
         Command::HoldVersion => app_version::hold(&client()?, out),
         Command::ReleaseVersion => app_version::release(&client()?, out),
         Command::Backup { file, part, skip_failed } => {
             backup::save(&client()?, out, &file, part, skip_failed)
         }
-        Command::Snapshot => snapshot::run(&client()?, out),
+        Command::Snapshot => {
+            let client = client()?;
+            record::outcome(&client, "snapshot", snapshot::run(&client, out))
+        }
         Command::Verify { file, name, part } => offline::verify(out, &file, name.as_deref(), part),
         Command::Log { directory, shard, from, limit, full } => {
             log::run(out, &log::directory_of(directory, shard)?, from, limit, full)

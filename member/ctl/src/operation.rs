@@ -175,9 +175,8 @@ impl Operation {
     }
 
     /// Waits as long as the member responds that the call runs.
-    pub(crate) fn run(&self, mut order: Value) -> Result<Outcome, Setback> {
-        order["cluster"] = self.cluster.clone().into();
-        order["user"] = user().into();
+    pub(crate) fn run(&self, order: Value) -> Result<Outcome, Setback> {
+        let mut order = self.signed(order);
         let unknown = |cause: &str| {
             Setback::last(Exit::Unknown.because(format!(
                 "the outcome is unknown ({cause}): it may take effect, now or later; see `raftring-ctl status`"
@@ -215,6 +214,20 @@ impl Operation {
             }
             response = self.request("", repetition.as_deref());
         }
+    }
+
+    /// Sends an order once, and returns true if the member has carried it out at once.
+    pub(crate) fn tell(&self, order: Value) -> bool {
+        let response = self.request("", Some(&self.signed(order).to_string()));
+        let is_done = response.is_ok_and(|reply| Outcome::of(&reply).state == "done");
+        self.is_open.store(is_done, Relaxed);
+        is_done
+    }
+
+    fn signed(&self, mut order: Value) -> Value {
+        order["cluster"] = self.cluster.clone().into();
+        order["user"] = user().into();
+        order
     }
 
     /// Sends the order until it may have begun the call, and returns that response.

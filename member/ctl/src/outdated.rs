@@ -18,7 +18,7 @@ pub(crate) fn refuse_without_verdicts(survey: &Survey) -> Result<(), Problem> {
 fn refuse_if_any(survey: &Survey, is_outdated: impl Fn(&Report) -> bool) -> Result<(), Problem> {
     match survey.reports().find(|(_, report)| is_outdated(report)) {
         Some((_, report)) => Err(Exit::Refused.because(format!(
-            "refused: {} is of an earlier release, which does not have this call: upgrade it first",
+            "refused: {} runs an earlier release, which does not have this call: upgrade it first",
             report.url
         ))),
         None => Ok(()),

@@ -53,7 +53,8 @@ pub(crate) fn run(
     check_cluster(&survey)?;
     if survey.view.spread().is_none() && !is_any_leaderless(&survey, &shards) {
         return Err(
-            Exit::Refused.because("refused: these shards still have leaders, so they need no recovery")
+            Exit::Refused.because("refused: this cluster has every shard on every member, and these shards still have leaders, so they need no \
+             recovery")
         );
     }
     let lost = read_lost(&survey, lost, &shards)?;

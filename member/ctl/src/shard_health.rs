@@ -5,13 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use indicatif::HumanBytes;
 use jiff::Timestamp;
 use raftring_member::status_report::{ClusterKind, Shards, Spread};
+pub(crate) use raftring_member::status_report::{counted, short_list};
 use serde_json::{Value, json};
 
 use crate::advice;
 use crate::survey::Survey;
 
-/// A list of shards in a text has this many numbers or ranges, and then only a count.
-const RANGES_MAX: usize = 8;
+/// A text has this many names of directories, and then only a count.
+const NAMES_MAX: usize = 8;
 
 /// Selects one of a member's lists.
 type List = fn(&Shards) -> &[u16];
@@ -90,7 +91,8 @@ impl<'a> ShardHealth<'a> {
             .collect()
     }
 
-    pub(crate) fn notes(&self) -> Vec<String> {
+    /// A removal is advised only while the root group and all shards `have_leaders`.
+    pub(crate) fn notes(&self, have_leaders: bool) -> Vec<String> {
         let mut notes = Vec::from_iter(self.under_replicated_line().into_iter().chain(self.kept_lines()));
         let Some(Spread { moving, moves_left, obstacle, absent, suspended_until, .. }) = self.spread else {
             return notes;
@@ -108,7 +110,8 @@ impl<'a> ShardHealth<'a> {
         for url in absent {
             let runs = self.reports.iter().any(|(responding, _)| responding == url);
             let cure = if runs { "cure its problem" } else { "start it" };
-            notes.push(format!("{url} is absent, so others take its replicas: {cure}, or `remove` it"));
+            let removal = if have_leaders { ", or `remove` it" } else { "" };
+            notes.push(format!("{url} is absent, so others take its replicas: {cure}{removal}"));
         }
         if let Some(end) = suspended_until.and_then(|end| Timestamp::from_second(end.try_into().ok()?).ok()) {
             notes.push(format!("moves are suspended until {end}: `resume-moves` ends that"));
@@ -168,10 +171,13 @@ impl<'a> ShardHealth<'a> {
 
     /// A spread shard counts as leaderless only if no member hears its leader. Otherwise each member speaks for its own replica.
     fn leaderless(&self) -> Vec<u16> {
+        if self.spread.is_some() { self.down() } else { self.anywhere(LEADERLESS) }
+    }
+
+    /// The shards whose leader no member hears.
+    pub(crate) fn down(&self) -> Vec<u16> {
         let mut shards = self.anywhere(LEADERLESS);
-        if self.spread.is_some() {
-            shards.retain(|shard| self.reports.iter().all(|(_, it)| it.leaderless.contains(shard)));
-        }
+        shards.retain(|shard| self.reports.iter().all(|(_, it)| it.leaderless.contains(shard)));
         shards
     }
 
@@ -207,30 +213,8 @@ pub(crate) fn moves_left(spread: &Spread) -> Option<String> {
     Some(text)
 }
 
-/// Returns a text such as "1 shard" or "64 shards".
-pub(crate) fn counted(count: impl Into<usize>) -> String {
-    match count.into() {
-        1 => "1 shard".to_owned(),
-        count => format!("{count} shards"),
-    }
-}
-
-/// Returns a text such as "0-3, 7, 9-1023". The shards are in order.
-pub(crate) fn short_list(shards: &[u16]) -> String {
-    let mut ranges = shards.chunk_by(|one, next| one.checked_add(1) == Some(*next));
-    let text = |range: &[u16]| match range {
-        [first, .., last] => format!("{first}-{last}"),
-        _ => range[0].to_string(),
-    };
-    let shown = Vec::from_iter(ranges.by_ref().take(RANGES_MAX).map(text)).join(", ");
-    match ranges.map(<[u16]>::len).sum::<usize>() {
-        0 => shown,
-        more => format!("{shown} and {more} more"),
-    }
-}
-
 fn short_names(names: &[String]) -> String {
-    match names.split_at_checked(RANGES_MAX) {
+    match names.split_at_checked(NAMES_MAX) {
         Some((shown, more @ [_, ..])) => format!("{} and {} more", shown.join(", "), more.len()),
         _ => names.join(", "),
     }
@@ -239,17 +223,6 @@ fn short_names(names: &[String]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_list_of_any_shards_is_short() {
-        assert_eq!(short_list(&[]), "");
-        assert_eq!(short_list(&[0, 1, 2, 7, 9, 10, u16::MAX]), "0-2, 7, 9-10, 65535");
-        assert_eq!(short_list(&Vec::from_iter(0..1024)), "0-1023");
-        assert_eq!(
-            short_list(&Vec::from_iter((0..1024).step_by(2))),
-            "0, 2, 4, 6, 8, 10, 12, 14 and 504 more"
-        );
-    }
 
     #[test]
     fn a_full_disk_is_a_problem() {
@@ -296,6 +269,6 @@ mod tests {
         let problems = health.problems();
         assert!(problems[0].starts_with("1 shard failed at b: 5; "), "{problems:?}");
         assert_eq!(problems[1..], ["2 shards leaderless at a, c: 1-2", "1 shard leaderless at b: 2"]);
-        assert_eq!(health.notes(), ["1 shard under-replicated: 5"]);
+        assert_eq!(health.notes(true), ["1 shard under-replicated: 5"]);
     }
 }

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use indicatif::HumanBytes;
+use raftring_member::Cure;
 use raftring_member::status_report::{ClusterKind, Report};
 use serde::Serialize;
 use serde_json::json;
@@ -13,7 +14,7 @@ use crate::findings::Findings;
 use crate::output::{Output, date, escape, table};
 use crate::shard_health::ShardHealth;
 use crate::survey::{Survey, cluster_of};
-use crate::{app_version, wait};
+use crate::{app_version, verdict, wait};
 
 /// A certificate that expires within this time gets a note.
 const EXPIRY_NOTICE: Duration = Duration::from_secs(14 * 24 * 3600);
@@ -21,9 +22,27 @@ const EXPIRY_NOTICE: Duration = Duration::from_secs(14 * 24 * 3600);
 /// Responses that have waited longer for a silent member are asked for again.
 const AGE_MAX: Duration = Duration::from_millis(200);
 
+pub(crate) const HEADINGS: [&str; 15] = [
+    "URL",
+    "ZONE",
+    "PRIORITY",
+    "ROLE",
+    "REPLICAS",
+    "LEADS",
+    "STATE",
+    "RELEASE",
+    "APP",
+    "APPLIED",
+    "LAG",
+    "SILENCE",
+    "LOG",
+    "ROOM",
+    "CERT EXPIRES",
+];
+
 #[derive(Serialize)]
-struct Row<'a> {
-    url: &'a str,
+pub(crate) struct Row<'a> {
+    pub(crate) url: &'a str,
     /// The role is `None` if only earlier releases respond.
     role: Option<&'a str>,
     responds: bool,
@@ -43,8 +62,9 @@ struct Row<'a> {
     zone: Option<&'a String>,
 }
 
-/// What `status` says below its table.
+/// What `status` says besides its table.
 pub(crate) struct Assessment {
+    pub(crate) verdict: String,
     pub(crate) summary: Vec<String>,
     pub(crate) problems: Vec<String>,
     pub(crate) notes: Vec<String>,
@@ -62,10 +82,20 @@ impl Assessment {
         } else if view.leader.is_none() {
             problems.push("no member that responds knows a leader".to_owned());
         }
-        let mut notes = Vec::from_iter(rows.iter().flat_map(|row| row.notes(view)));
+        let mut notes = Vec::new();
+        let have_leaders = have_leaders(survey);
+        if rows.iter().any(|row| !row.responds) {
+            let advice = if have_leaders {
+                "start each member that does not respond, or `remove` it if it is gone for good"
+            } else {
+                "start or reconnect the members that do not respond, with their data"
+            };
+            notes.push(advice.to_owned());
+        }
+        notes.extend(rows.iter().flat_map(|row| row.notes(view)));
         let shards = ShardHealth::of(survey);
         problems.extend(shards.iter().flat_map(ShardHealth::problems));
-        notes.extend(shards.iter().flat_map(ShardHealth::notes));
+        notes.extend(shards.iter().flat_map(|shards| shards.notes(have_leaders)));
         let findings = Findings::of(survey);
         problems.extend(findings.problems());
         notes.extend(findings.notes());
@@ -80,10 +110,10 @@ impl Assessment {
         let mut summary = vec![cluster_of(view) + &position.unwrap_or_default()];
         summary.extend(app_version::summary(survey));
         summary.extend(shards.as_ref().map(ShardHealth::summary));
-        summary.extend(view.spread().map(|_| verdict("balanced", wait::balanced(survey))));
-        summary.push(verdict("can lose a voter", wait::can_lose_voter(survey)));
-        summary.extend(findings.can_lose_zone().map(|result| verdict("can lose a zone", result)));
-        Self { summary, problems, notes }
+        summary.extend(view.spread().map(|_| answer("balanced", wait::balanced(survey))));
+        summary.push(answer("can lose a voter", wait::can_lose_voter(survey)));
+        summary.extend(findings.can_lose_zone().map(|result| answer("can lose a zone", result)));
+        Self { verdict: verdict::of(survey, problems.len()), summary, problems, notes }
     }
 }
 
@@ -91,7 +121,28 @@ impl Assessment {
 pub(crate) fn fresh_survey(client: &Client) -> Result<Survey, Problem> {
     let began = Instant::now();
     let survey = Survey::take(client)?;
-    if began.elapsed() > AGE_MAX { survey.repeat(client) } else { Ok(survey) }
+    let mut survey = if began.elapsed() > AGE_MAX { survey.repeat(client)? } else { survey };
+    if !have_leaders(&survey) {
+        withdraw_removal(&mut survey.view);
+    }
+    Ok(survey)
+}
+
+/// True if the root group and all shards have leaders. Until then the dead members may be needed for a majority, so no removal is advised.
+fn have_leaders(survey: &Survey) -> bool {
+    survey.view.leader.is_some() && ShardHealth::of(survey).is_none_or(|shards| shards.down().is_empty())
+}
+
+/// The member that has named an obstacle to the replica moves does not know whether all shards have a majority.
+fn withdraw_removal(view: &mut Report) {
+    let obstacle = view.shards.as_mut().and_then(|shards| shards.spread.as_mut()?.obstacle.as_mut());
+    let removal = json!(Cure::RemoveLostMembers);
+    if let Some(obstacle) =
+        obstacle.filter(|it| it.cure.as_array().is_some_and(|cure| cure.contains(&removal)))
+    {
+        obstacle.message = format!("{}: {}", obstacle.reason, Cure::StartMembers);
+        obstacle.cure = json!([Cure::StartMembers]);
+    }
 }
 
 fn is_outside(survey: &Survey, url: &String) -> bool {
@@ -99,7 +150,7 @@ fn is_outside(survey: &Survey, url: &String) -> bool {
 }
 
 /// The members, and the other processes that have responded.
-fn rows(survey: &Survey) -> Vec<Row<'_>> {
+pub(crate) fn rows(survey: &Survey) -> Vec<Row<'_>> {
     let mut urls = survey.members();
     urls.extend(survey.reports().map(|(_, report)| &report.url).filter(|url| is_outside(survey, url)));
     urls.into_iter().map(|url| Row::new(survey, url)).collect()
@@ -109,10 +160,10 @@ pub(crate) fn run(client: &Client, out: &Output) -> Result<(), Problem> {
     let survey = fresh_survey(client)?;
     let view = &survey.view;
     let rows = rows(&survey);
-    let Assessment { summary, problems, notes } = Assessment::of(client, &survey);
+    let Assessment { verdict, summary, problems, notes } = Assessment::of(client, &survey);
     let known = (!view.is_old()).then_some(view);
     let mut json = json!({
-        "name": view.name, "cluster": view.cluster, "protocol": view.cluster_protocol,
+        "verdict": verdict, "name": view.name, "cluster": view.cluster, "protocol": view.cluster_protocol,
         "leader": view.leader, "term": known.map(|it| it.term), "committed": known.map(|it| it.committed),
         "app_version": view.cluster_app_version, "app_version_held": view.app_version_held,
         "can_lose_voter": wait::can_lose_voter(&survey).is_ok(), "members": rows, "problems": problems, "notes": notes,
@@ -127,26 +178,13 @@ pub(crate) fn run(client: &Client, out: &Output) -> Result<(), Problem> {
         json["can_lose_zone"] = can_lose_zone.is_ok().into();
     }
 
-    let headings = [
-        "URL",
-        "ZONE",
-        "PRIORITY",
-        "ROLE",
-        "REPLICAS",
-        "LEADS",
-        "STATE",
-        "RELEASE",
-        "APP",
-        "APPLIED",
-        "LAG",
-        "SILENCE",
-        "LOG",
-        "ROOM",
-        "CERT EXPIRES",
-    ];
-    let mut lines = table(headings, &Vec::from_iter(rows.iter().map(Row::cells)));
+    let mut lines = vec![verdict];
+    lines.extend(problems.iter().map(|problem| escape(format!("problem: {problem}"))));
     lines.push(String::new());
-    lines.extend(summary.iter().chain(&problems).chain(&notes).map(escape));
+    lines.extend(table(HEADINGS, &Vec::from_iter(rows.iter().map(Row::cells))));
+    lines.push(String::new());
+    lines.extend(summary.iter().map(escape));
+    lines.extend(notes.iter().map(|note| escape(format!("note: {note}"))));
     out.result(&json, &lines)?;
     if problems.is_empty() {
         Ok(())
@@ -188,7 +226,7 @@ impl<'a> Row<'a> {
         }
     }
 
-    fn cells(&self) -> [String; 15] {
+    pub(crate) fn cells(&self) -> [String; 15] {
         let own = |field: fn(&Report) -> Option<String>| self.status.and_then(field).unwrap_or_default();
         [
             self.url.to_owned(),
@@ -256,7 +294,7 @@ impl<'a> Row<'a> {
     }
 }
 
-fn verdict(condition: &str, result: Result<(), String>) -> String {
+fn answer(condition: &str, result: Result<(), String>) -> String {
     result.map_or_else(|why| format!("{condition}: no: {why}"), |()| format!("{condition}: yes"))
 }
 

@@ -3,6 +3,7 @@
 use maud::{Markup, html};
 
 use crate::activity::{Activity, Rates, ShardActivity};
+use crate::findings::Findings;
 use crate::shards::host_of;
 use crate::survey::Survey;
 
@@ -23,12 +24,13 @@ const LABEL_CHARS_MAX: usize = 26;
 /// An idle replica has this opacity, and the busiest one has 1.
 const IDLE_OPACITY: f64 = 0.3;
 
-const ROLES: [&str; 5] = ["leader", "follower", "arriving", "leaving", "down"];
+const ROLES: [&str; 6] = ["leader", "follower", "arriving", "leaving", "slow", "down"];
 
 struct Grid<'a> {
     survey: &'a Survey,
     activity: &'a Activity,
     members: Vec<&'a String>,
+    slow_members: Vec<&'a String>,
     width: usize,
     height: usize,
     /// The calls per second of the busiest replica, and at least 1.
@@ -38,10 +40,12 @@ struct Grid<'a> {
 pub(super) fn draw(survey: &Survey, activity: &Activity) -> Markup {
     let rates = activity.members.values().flat_map(|member| member.replicas.values().copied());
     let width = (BAND_WIDTH / activity.shards.len().clamp(1, BAND_SHARDS)).min(CELL_MAX);
+    let findings = Findings::of(survey);
     let grid = Grid {
         survey,
         activity,
         members: survey.members().into_iter().collect(),
+        slow_members: survey.members().into_iter().filter(|url| findings.is_slow(url)).collect(),
         width,
         height: width.max(ROW_MIN),
         most_calls: rates.map(Rates::calls_per_second).fold(1.0, f64::max),
@@ -99,6 +103,8 @@ impl Grid<'_> {
             "arriving"
         } else if is_here(moving.and_then(|it| it.from.as_ref())) {
             "leaving"
+        } else if self.slow_members.iter().any(|slow| *slow == url) {
+            "slow"
         } else if is_here(shard.leader.as_ref()) {
             "leader"
         } else {

@@ -19,6 +19,7 @@ use crate::activity::{Activity, ShardActivity};
 use crate::cli::Column;
 use crate::client::Client;
 use crate::exit::{Exit, Problem};
+use crate::findings::Findings;
 use crate::history::{HistoryReader, gaps};
 use crate::output::{Output, escape, second};
 use crate::pace::Pace;
@@ -26,7 +27,7 @@ use crate::partial;
 use crate::report::get_patiently;
 use crate::shard_health::moves_left;
 use crate::shards::{self, MEMBER_HEADINGS, SHARD_HEADINGS, member_cells, shard_cells};
-use crate::status::{Assessment, fresh_survey};
+use crate::status::{self, Assessment, fresh_survey};
 use crate::survey::Survey;
 
 /// The browser enforces that the page runs and loads nothing.
@@ -138,15 +139,20 @@ fn page(facts: &Facts) -> Markup {
     }
 }
 
-fn health(survey: &Survey, Assessment { summary, problems, notes }: &Assessment) -> Markup {
-    let is_any_down = survey.members().into_iter().any(|url| survey.find(url).is_err());
+fn health(survey: &Survey, Assessment { verdict, summary, problems, notes }: &Assessment) -> Markup {
+    let rows = status::rows(survey);
+    let findings = Findings::of(survey);
+    let class_of = |at: usize| match rows[at].url {
+        url if survey.find(url).is_err() => Some("bad"),
+        url => findings.is_slow(url).then_some("slow"),
+    };
     html! {
         section #health {
-            @if problems.is_empty() { h2.good { "No problem" } } @else { h2.bad { "Problems" } }
+            h2 class=(if problems.is_empty() { "good" } else { "bad" }) { (verdict) }
             (list("problem", problems))
-            @if is_any_down { p { "Start each member that does not respond, or `remove` it if it is gone for good." } }
-            (list("note", notes))
+            (coloured_table(status::HEADINGS, &Vec::from_iter(rows.iter().map(status::Row::cells)), class_of))
             (list("summary", summary))
+            (list("note", notes))
         }
     }
 }
@@ -240,14 +246,24 @@ fn table<const N: usize>(headings: [&str; N], rows: impl Iterator<Item = [String
     }
 }
 
-/// A column without values is left out.
 fn whole_table<const N: usize>(headings: [&str; N], rows: &[[String; N]]) -> Markup {
+    coloured_table(headings, rows, |_| None)
+}
+
+/// A column without values is left out. `class_of` gets the number of a row.
+fn coloured_table<const N: usize>(
+    headings: [&str; N],
+    rows: &[[String; N]],
+    class_of: impl Fn(usize) -> Option<&'static str>,
+) -> Markup {
     let columns = Vec::from_iter((0..N).filter(|column| rows.iter().any(|row| !row[*column].is_empty())));
     html! {
         @if !rows.is_empty() {
             table {
                 tr { @for column in &columns { th { (headings[*column]) } } }
-                @for row in rows { tr { @for column in &columns { td { (row[*column]) } } } }
+                @for (at, row) in rows.iter().enumerate() {
+                    tr class=[class_of(at)] { @for column in &columns { td { (row[*column]) } } }
+                }
             }
         }
     }

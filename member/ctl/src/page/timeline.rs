@@ -8,11 +8,15 @@ use raftring_member::status_report::ToldEvent;
 use crate::output::second;
 
 /// The name of each lane, and how the kinds of its events begin.
-const LANES: [(&str, &str); 4] =
-    [("calls", "call"), ("members", "member"), ("problems", "problem"), ("moves", "move")];
+const LANES: [(&str, &[&str]); 4] = [
+    ("calls", &["call", "backup"]),
+    ("members", &["member"]),
+    ("problems", &["problem", "outage"]),
+    ("moves", &["move"]),
+];
 
 /// The kinds of events at which something has gone wrong.
-const BAD_KINDS: [&str; 3] = ["member_silent", "problem_began", "move_given_up"];
+const BAD_KINDS: [&str; 4] = ["outage", "member_silent", "problem_began", "move_given_up"];
 
 /// These sizes are in pixels.
 const LABEL_WIDTH: u64 = 80;
@@ -34,7 +38,8 @@ pub(super) fn draw(events: &[ToldEvent], now_ms: u64) -> Markup {
     let place_ms = (end_ms - first.time_ms) / PLACES + 1;
     let mut marks = BTreeMap::<_, Vec<_>>::new();
     for event in events {
-        if let Some(lane) = LANES.iter().position(|(_, prefix)| event.kind.starts_with(prefix)) {
+        let has_kind = |prefixes: &[&str]| prefixes.iter().any(|prefix| event.kind.starts_with(prefix));
+        if let Some(lane) = LANES.iter().position(|(_, prefixes)| has_kind(prefixes)) {
             marks.entry((lane, (event.time_ms - first.time_ms) / place_ms)).or_default().push(event);
         }
     }

@@ -1,6 +1,8 @@
 //! The command `events`.
 
 use std::fs::{self, File};
+use std::thread;
+use std::time::{Duration, UNIX_EPOCH};
 
 use raftring_member::Layout;
 use raftring_testkit::{Process, wait_for};
@@ -82,4 +84,76 @@ fn without_shards_the_command_merges_what_the_members_have_seen() {
     );
     assert_eq!(text.matches("has called").count(), 1, "{text}");
     has(&site.expect(0, "events"), "since its start");
+}
+
+#[test]
+#[ignore = "long"]
+fn each_call_has_its_outcome_and_only_a_whole_backup_sets_the_metric() {
+    let site = Site::new();
+    let members = start_with(&site, "", 0..1, Layout::spread(2, 3), |_, _| ());
+    let last_backup = || {
+        let metrics = members[0].shards.transport().metrics_text();
+        let line = metrics
+            .lines()
+            .find(|line| line.starts_with("raftring_member_last_backup_timestamp_seconds{"))?;
+        line.rsplit(' ').next()?.parse::<u64>().ok()
+    };
+    site.expect(0, "allow a:1");
+    site.expect(3, "recover-shard --yes 0");
+    site.expect(0, "backup part --part 1/2");
+    let full_disk = File::create("/dev/full").expect("the device exists");
+    assert_eq!(site.command("backup -").stdout(full_disk).status().expect("it runs").code(), Some(1));
+    site.expect(1, "backup missing/file");
+    site.expect(0, "snapshot");
+    let outcomes = [
+        "has failed with `backup`: missing/file",
+        "has succeeded with `snapshot`",
+        "has succeeded with `allow http://a:1`",
+        "has failed with `recover-shard 0`: refused: ",
+        "has saved a backup, but it is only part 1/2",
+        "has failed with `backup`: the output is no whole backup",
+    ];
+    await_events(&site, "", &outcomes);
+    assert_eq!(last_backup(), None);
+
+    let before = UNIX_EPOCH.elapsed().expect("a later time").as_secs();
+    site.expect(0, "backup file");
+    await_events(&site, "", &["backup_saved"]);
+    assert!(wait_for("the metric", last_backup) >= before);
+}
+
+#[test]
+#[ignore = "long"]
+fn a_lost_majority_is_the_verdict_and_is_recorded_afterwards() {
+    let site = Site::new();
+    let start = |members| start_with(&site, "", members, Layout::everywhere(2), |_, _| ());
+    let mut members = start(0..3);
+    wait_for("it is healthy", || {
+        site.run("status").out.starts_with("The cluster is healthy.\n").then_some(())
+    });
+    members.pop();
+    // A member judges the others only some seconds after its start.
+    await_events(&site, "", &[&format!("{} has fallen silent", site.url(2))]);
+    let status = site.run("status").out;
+    assert!(status.starts_with("The cluster is up, and has ") && status.contains("`remove`"), "{status}");
+
+    // Each try is longer, because a slow machine may review too seldom to see a short outage.
+    for seconds in 4.. {
+        members.truncate(1);
+        let down = "The cluster is down: it has no leader, and 1 of its 3 voters respond.\nproblem: ";
+        let status = wait_for(down, || Some(site.run("status").out).filter(|out| out.starts_with(down)));
+        site.expect(0, "report cluster.html");
+        let page = fs::read_to_string(site.path("cluster.html")).expect("a page");
+        assert!(!status.contains("`remove`") && !page.contains("`remove`"), "{status}");
+        has(&page, "The cluster is down");
+        thread::sleep(Duration::from_secs(seconds));
+
+        members.extend(start(1..2));
+        site.expect(0, &format!("allow a:{seconds}"));
+        let events = await_events(&site, "", &[&format!("has succeeded with `allow http://a:{seconds}`")]);
+        if events.contains(&format!("{} heard no leader of the root group and 2 shards (0-1)", site.url(0))) {
+            break;
+        }
+        assert!(seconds < 10, "{events}");
+    }
 }

@@ -39,6 +39,8 @@ fn the_page_has_problems_and_settings_but_no_secret_and_no_markup_of_others() {
     for part in [
         "a bad write&lt;/td&gt;",
         "rebuild-replica",
+        "<th>ROOM</th>",
+        "<tr class=\"bad\">",
         "election_timeout",
         "raftring_member_calls_total",
         &site.url(2),
