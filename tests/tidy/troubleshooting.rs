@@ -241,7 +241,7 @@ fn a_change_on_either_side_is_found() {
     check(variants, "\nLocked,", "\nLocked,\nWet(u8),", "error.rs", "entry for Failure::Wet");
     check(variants, "\nBusy,", "", "error.rs", "Refusal::Busy does not exist");
     check(variants, "=> Level::Debug", "=> Level::Warn", "text.rs", "entry for Event::StreamUp");
-    check(unquoted_messages, "disk hangs:", "disk spins:", "health.rs", "the disk spins");
+    check(unquoted_messages, "disk hangs:", "disk spins:", "health/tracker.rs", "the disk spins");
     check(unquoted_messages, "so heartbeats are late", "gone", PAGE, "a turn of the shards");
     check(unquoted_messages, "may have no room", "has no space", "status.rs", "has no space");
     check(unquoted_messages, "Warning::NoLink", "Warning::Wet", "calls.rs", "add it to `INDIRECT`");

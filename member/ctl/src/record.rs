@@ -1,5 +1,5 @@
-//! Reports to the cluster's history how a command has ended that makes many calls. A member of 0.6.0 refuses that report, which
-//! changes nothing about the command.
+//! Reports to the cluster's history how a command has ended that makes many calls. A lost report changes nothing
+//! about the command.
 
 use serde_json::{Value, json};
 
@@ -35,7 +35,8 @@ pub(crate) fn outcome(client: &Client, command: &str, result: Result<(), Problem
 
 /// The command must not wait for members that have died meanwhile, so each gets one request.
 fn send(client: &Client, survey: &Survey, order: &Value) {
-    for (address, report) in in_order(client, survey, None) {
+    for (address, report) in in_order(client, survey, None).into_iter().filter(|(_, it)| it.records_outcomes)
+    {
         if Operation::new(client, address, report).is_ok_and(|operation| operation.tell(order.clone())) {
             return;
         }

@@ -62,6 +62,7 @@ impl Reporter {
             leader_priority: Some(config.leader_priority),
             state: "starting".to_owned(),
             last_event: Some(0),
+            records_outcomes: true,
             shards: (config.shards > 0).then(|| describe_shards(&health)),
             ..Report::default()
         };

@@ -75,6 +75,8 @@ pub struct Report {
     pub shards: Option<Shards>,
     /// The number of the last event in this member's history. Release 0.5.0 keeps none.
     pub last_event: Option<u64>,
+    /// The member takes the call `end`, which release 0.6.0 does not know.
+    pub records_outcomes: bool,
     /// This is sent only on request, and not by release 0.5.0.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub detail: Option<Detail>,
