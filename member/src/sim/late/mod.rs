@@ -43,7 +43,9 @@ const MEASURED: u64 = 25 * SECOND;
 
 /// The late run's p99 may exceed twice the twin's by this.
 const P99_MARGIN: u64 = 40 * MS;
-const SLIGHT_P99_MARGIN: u64 = 100 * MS;
+
+/// A leader yields when its delay exceeds twice that of another voter by this.
+const YIELD_MARGIN: u64 = 20 * MS;
 
 /// A kind of member, as these runs use it.
 pub(super) trait Subject: Cluster {
@@ -106,13 +108,20 @@ fn restart_in_turn<C: Subject>(
     Ok(())
 }
 
+/// What one run has shown.
+struct Run {
+    figures: Figures,
+    /// The time of an fsync, which is the delay of a healthy member.
+    sync_time: u64,
+}
+
 /// The member that leads the first group vanishes, or is late in these ways. In the second case the others may also be restarted.
 fn run_with<C: Subject>(
     build: Build<C>,
     seed: u64,
     ways: Option<&[Lateness]>,
     counts: &mut Counts,
-) -> Result<Figures, Broken> {
+) -> Result<Run, Broken> {
     let mut draw = draws(seed);
     let world = &mut build(seed, counts);
     world.network.tcp = Some(in_regions(&mut draw, MS / 5, 10 * MS));
@@ -155,22 +164,22 @@ fn run_with<C: Subject>(
     while world.stopwatch.has_open_calls() && world.now < end {
         load.run(world, SECOND / 10)?;
     }
-    Ok(world.stopwatch.figures())
+    Ok(Run { figures: world.stopwatch.figures(), sync_time: world.sync_time })
 }
 
 pub(super) fn twins<C: Subject>(build: Build<C>, seed: u64, counts: &mut Counts) -> Result<(), Broken> {
     let mut draw = draws(seed ^ 1 << 40);
     let ways = Vec::from_iter((0..=draw(2)).map(|_| Lateness::draw(&mut draw)));
-    let late = run_with(build, seed, Some(&ways), counts)?;
+    let Run { figures: late, sync_time } = run_with(build, seed, Some(&ways), counts)?;
     // No twin could make this run look bad.
     if late.failed == 0 && late.p99 <= P99_MARGIN {
         return Ok(());
     }
-    let dead = run_with(build, seed, None, counts)?;
-    let describe = || format!("{ways:?} gives {late:?}, and a death {dead:?}");
+    let dead = run_with(build, seed, None, counts)?.figures;
+    let describe = || format!("{ways:?} gives {late:?}, and a death {dead:?}, with fsyncs of {sync_time} us");
     check(late.failed <= dead.failed, describe)?;
     if late.p99 > 2 * dead.p99 + P99_MARGIN {
-        let exception = exception(&ways, late, dead).ok_or_else(describe)?;
+        let exception = exception(&ways, late, dead, sync_time).ok_or_else(describe)?;
         println!("seed {seed} is {exception:?}: {}", describe());
     }
     Ok(())
@@ -179,18 +188,19 @@ pub(super) fn twins<C: Subject>(build: Build<C>, seed: u64, counts: &mut Counts)
 /// The regions of the scales in which no measure can keep the bound on the p99. No write may fail there either.
 #[derive(Debug)]
 enum Exception {
-    /// A leader yields for 25 ms, because healthy machines differ by less than that. A write at a follower meets the leader's
-    /// delay up to four times.
+    /// A leader does not yield below twice the others' delay and a margin, because healthy machines differ by that much. A write
+    /// at a follower meets the leader's delay up to four times.
     Slight,
     /// Stalls that fill a hundredth of the time raise the p99. But a leader cannot yield for each single stall, and it may have
     /// seen only a few of them when the grace ends.
     RareStalls,
 }
 
-fn exception(ways: &[Lateness], late: Figures, dead: Figures) -> Option<Exception> {
+fn exception(ways: &[Lateness], late: Figures, dead: Figures, sync_time: u64) -> Option<Exception> {
     if ways.iter().any(|way| way.stalls_rarely()) {
         Some(Exception::RareStalls)
     } else {
-        (late.p99 <= 2 * dead.p99 + SLIGHT_P99_MARGIN).then_some(Exception::Slight)
+        let tolerated_delay = 2 * sync_time + YIELD_MARGIN;
+        (late.p99 <= 2 * dead.p99 + 4 * tolerated_delay).then_some(Exception::Slight)
     }
 }
