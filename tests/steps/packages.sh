@@ -60,7 +60,8 @@ new_user() {
     path) transport="path = \"$PWD\"" member="path = \"$PWD/member\"" ;;
     esac
     mkdir -p "$1/src/bin"
-    readme_program postcard:: >"$1/src/bin/readme_transport.rs"
+    readme_program TokioInputs >"$1/src/bin/readme_ping.rs"
+    readme_program postcard:: >"$1/src/bin/on_a_thread.rs"
     readme_program Member::open >"$1/src/bin/readme_member.rs"
     cp Cargo.lock "$1/"
     cat >"$1/Cargo.toml" <<MANIFEST
@@ -73,10 +74,11 @@ default = ["raftring-member/default"]
 prost = ["raftring-member/prost-codec"]
 
 [dependencies]
-raftring = { $transport }
+raftring = { $transport, features = ["tokio"] }
 raftring-member = { $member, default-features = false }
 postcard = { version = "1", default-features = false, features = ["use-std"] }
 serde = { version = "1", features = ["derive"] }
+tokio = { version = "1", features = ["macros", "rt"] }
 
 [profile.dev]
 debug = false
@@ -103,12 +105,24 @@ run_readme_programs() {
     new_user "$user" "$1"
     cargo build --manifest-path "$user/Cargo.toml" "${@:2}" || return
     cd "$user" || return
-    timeout 120 "$programs/readme_transport" | grep -x 'member 2 received a snapshot of 1000000 bytes' &&
+    timeout 120 "$programs/on_a_thread" | grep -x 'member 2 has 1000 entries' &&
+        exchange_pings "$programs/readme_ping" &&
         take_notes "$programs/readme_member"
 }
 
 # Below the ports that the system gives to connections, and above those of other tests.
 notes_port=$((20000 + $$ % 3000))
+
+# The program listens at port 2380 plus its ID, and runs until it is stopped.
+exchange_pings() {
+    local one=$((notes_port + 1 - 2380)) two=$((notes_port + 2 - 2380)) other status
+    timeout 120 "$1" $two $one &
+    other=$!
+    grep -m 1 'says b"ping"' < <(exec timeout 120 "$1" $one $two)
+    status=$?
+    kill $other $!
+    return $status
+}
 
 # A cluster of one member keeps a note through a restart. `member/tests/member/` runs the same program with four.
 take_notes() {
