@@ -78,7 +78,9 @@ impl Member for Replica {
 
 fn keep(log: &MemStorage, entries: &[Entry], state: Option<&HardState>) -> Result<(), Failure> {
     let mut log = log.wl();
-    state.into_iter().for_each(|state| log.set_hardstate(state.clone()));
+    if let Some(state) = state {
+        log.set_hardstate(state.clone());
+    }
     Ok(log.append(entries)?)
 }
 

@@ -44,7 +44,9 @@ impl Member for Replica {
     }
     fn save(&mut self, entries: &[Entry], state: Option<&HardState>, _sync: bool) -> Result<(), Failure> {
         let mut disk = self.node.store().wl();
-        state.into_iter().for_each(|state| disk.set_hardstate(state.clone()));
+        if let Some(state) = state {
+            disk.set_hardstate(state.clone());
+        }
         Ok(disk.append(entries)?)
     }
     fn install(&mut self, snapshot: &Snapshot, _: Option<&HardState>) -> Result<(), Failure> {
