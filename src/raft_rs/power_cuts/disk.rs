@@ -14,7 +14,7 @@ const SECTOR_BYTES: usize = 32;
 ///
 /// As on Linux, [`Disk::sync`] makes the bytes of a file durable, and [`Disk::sync_folder`] the directory
 /// entries. Of all other changes, a power cut keeps an arbitrary set of sectors of each file, and a prefix of
-/// the directory changes.
+/// the directory changes. A sector has only 32 bytes.
 ///
 /// [`Disk::create_directory`] makes a subdirectory. Its entries are synced and lost independently of those of
 /// its parent, and it vanishes with all its files if its own entry is lost.
