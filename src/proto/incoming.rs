@@ -16,6 +16,9 @@ use crate::buf::{Block, POSTED, Pool, Share};
 /// Go's error for a body that ends within the expected data.
 pub(super) const UNEXPECTED_EOF: &str = "unexpected EOF";
 
+/// The error for a body whose connection was cut at its deadline.
+const STALLED: &str = "the sender has stalled";
+
 /// The body of one request, in memory that grows with the bytes received.
 #[derive(Debug)]
 pub struct IncomingBody {
@@ -26,7 +29,8 @@ pub struct IncomingBody {
     read_timeout: Duration,
     read_at: Instant,
     stall: Stall,
-    is_cut: bool,
+    /// Why the connection has closed, if it has.
+    cut: Option<&'static str>,
 }
 
 impl IncomingBody {
@@ -47,7 +51,7 @@ impl IncomingBody {
             read_timeout,
             read_at: now,
             stall: Stall::new(stall_timeout, now),
-            is_cut: false,
+            cut: None,
         }
     }
 
@@ -77,9 +81,9 @@ impl IncomingBody {
     /// Why no more payload can follow, although the body is not complete.
     pub(super) fn advance(&mut self) -> Result<BodyState, String> {
         let (block, marks) = self.inbox.parts();
-        match self.decoder.advance(block, marks) {
-            Ok(BodyState::Open) if self.is_cut => Err(UNEXPECTED_EOF.to_owned()),
-            state => state.map_err(|error| error.to_string()),
+        match (self.decoder.advance(block, marks), self.cut) {
+            (Ok(BodyState::Open), Some(cause)) => Err(cause.to_owned()),
+            (state, _) => state.map_err(|error| error.to_string()),
         }
     }
 
@@ -107,7 +111,10 @@ impl IncomingBody {
 
     /// A read completed; 0 means EOF.
     pub fn handle_read(&mut self, block: Block, count: usize, now: Instant) {
-        self.is_cut |= count == 0;
+        if count == 0 {
+            let cause = if now >= self.deadline() { STALLED } else { UNEXPECTED_EOF };
+            self.cut.get_or_insert(cause);
+        }
         self.read_at = now;
         self.stall.handle_bytes(count, now);
         self.inbox.restore(block, count);
@@ -130,7 +137,7 @@ impl IncomingBody {
 
     /// True if the connection closed: the sender may resume.
     pub const fn is_cut(&self) -> bool {
-        self.is_cut
+        self.cut.is_some()
     }
 }
 
@@ -162,6 +169,17 @@ mod tests {
         let mut body = body(Framing::Length(1 << 20), now);
         assert!(needs_more(&mut body));
         assert_eq!(body.deadline(), now + POST_READ_TIMEOUT);
+    }
+
+    #[test]
+    fn a_cut_at_the_deadline_is_reported_as_a_stall() {
+        let began = Instant::now();
+        for (silence, cause) in [(SECOND, UNEXPECTED_EOF), (POST_READ_TIMEOUT, STALLED)] {
+            let mut body = body(Framing::Length(1 << 20), began);
+            assert!(needs_more(&mut body));
+            read(&mut body, 0, began + silence);
+            assert_eq!(body.advance(), Err(cause.to_owned()));
+        }
     }
 
     #[test]
