@@ -28,7 +28,9 @@ fn stop_with_forty_blocked_messages_completes_in_time_and_reports_each() {
     // One snapshot is in flight and another one is queued.
     setup.send([snapshot()].into_iter().chain(apps(38)).chain([snapshot()]));
     setup.wait_for_posts(4);
-    assert!(setup.one.transport().stop().wait(PATIENCE), "stop waits for no response");
+    let stop = setup.one.transport().stop();
+    assert!(stop.wait(PATIENCE), "stop waits for no response");
+    assert!(!stop.is_delivered());
     assert_eq!((setup.dropped(2, stopped), setup.dropped(2, |_| true)), (40, 40));
     assert_eq!(setup.snapshots(), (0, 2));
     assert_eq!(setup.unreachable(), 0, "peers are not reported as unreachable during a stop");
