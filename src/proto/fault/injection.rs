@@ -100,7 +100,7 @@ impl Injection {
         self
     }
 
-    /// Applies to at most this many messages of each peer and stream.
+    /// Applies to at most this many messages to each peer, and to as many from each of its streams.
     pub const fn limit(mut self, messages: u64) -> Self {
         self.limit = Some(messages);
         self
