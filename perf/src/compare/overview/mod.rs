@@ -75,11 +75,7 @@ fn questions(paced_by: &str) -> [(String, Vec<Question>); 5] {
         row("p50 at 2,000 appends/s to each", &format!("{BULK} {BULK_RATE}"), P50),
     ];
     [
-        (
-            "A server of three processes with single messages, beside plain TCP on the same threads"
-                .to_owned(),
-            engine,
-        ),
+        ("A server of three processes with single messages, on its own threads".to_owned(), engine),
         (
             "Highest sustained rate: proposals/s that a quorum acks, with entries of 64 bytes".to_owned(),
             rates,
