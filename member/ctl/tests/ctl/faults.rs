@@ -221,10 +221,14 @@ fn a_backup_survives_cut_chunks_and_only_a_whole_one_replaces_a_file() {
     }
 
     proxied.inject(|_, _| ());
-    for (code, file) in [(2, "."), (2, "new/"), (1, "missing/file")] {
-        site.expect(code, &format!("backup {file}"));
+    for file in [".", "new/"] {
+        site.expect(2, &format!("backup {file}"));
     }
     assert!(is_untouched() && proxied.count(is_order) == 0);
+    // The only call tells the history of the failure.
+    site.expect(1, "backup missing/file");
+    assert!(is_untouched() && proxied.count(is_order) == 1);
+    has(&site.expect(0, "events"), "missing");
     std::os::unix::fs::symlink("file", site.path("link")).expect("a link");
     site.expect(0, "backup link");
     assert!(
