@@ -100,9 +100,13 @@ fn probes_report_a_killed_etcd_and_its_recovery() {
         })
     };
     wait_until("both probers find it healthy", || both_find(0, true));
-    let mark = cluster.application().mark();
     cluster.etcd.kill();
-    wait_until("both probers find it down", || both_find(mark, false));
+    // On a slow machine a probe may have timed out before the kill, which then changes nothing and brings no event.
+    let is_down =
+        |by| cluster.member().transport().probe(cluster.etcd_id, by).expect("a peer").healthy == Some(false);
+    wait_until("both probers find it down", || {
+        RoundTripper::ALL.into_iter().all(is_down) && both_find(0, false)
+    });
     let error = || {
         let transport = cluster.member().transport();
         transport.probe(cluster.etcd_id, RoundTripper::Snapshot).expect("a peer").last_error
