@@ -111,7 +111,7 @@ fn restart_in_turn<C: Subject>(
 /// What one run has shown.
 struct Run {
     figures: Figures,
-    /// The time of an fsync, which is the delay of a healthy member.
+    /// The time of an fsync, which is the least delay of a healthy member. Its distance adds to that.
     sync_time: u64,
 }
 

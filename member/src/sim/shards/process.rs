@@ -11,6 +11,7 @@ use super::state::ShardList;
 use super::threads::{Thread, WorkerThread};
 use super::{App, World};
 use crate::apply::applier::Applier;
+use crate::apply::work::Work;
 use crate::disk::Dir as _;
 use crate::error::lock;
 use crate::group::history::SharedHistory;
@@ -103,6 +104,8 @@ pub(super) struct State {
     pub(super) views: usize,
     pub(super) is_closed: bool,
     pub(super) is_in_query: bool,
+    /// The work that a slow state machine has begun, and not ended.
+    pub(super) batch: Option<Vec<Work<ShardList>>>,
 }
 
 impl State {

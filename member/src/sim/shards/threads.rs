@@ -147,6 +147,12 @@ impl World<'_> {
             self.schedule(self.now + self.machines[at].query_time, at, Event::Own(ShardsEvent::Run(thread)));
             return Ok(Ok(()));
         }
+        if let Thread::State(shard) = thread
+            && let Some(time) = self.begin_slow_batch(at, shard)
+        {
+            self.schedule(self.now + time, at, Event::Own(ShardsEvent::Run(thread)));
+            return Ok(Ok(()));
+        }
         self.member(at).due.remove(&thread);
         match thread {
             Thread::Supervisor => Ok(self.run_supervisor(at)),
@@ -164,9 +170,21 @@ impl World<'_> {
     fn begins_slow_query(&mut self, at: usize, shard: u16) -> bool {
         let is_slow = self.machines[at].query_time > 0;
         let state = self.state(at, shard);
-        state.is_in_query =
-            is_slow && !state.is_in_query && state.queue.as_ref().is_some_and(|it| it.has_read());
+        let is_free = !state.is_in_query && state.batch.is_none();
+        state.is_in_query = is_slow && is_free && state.queue.as_ref().is_some_and(|it| it.has_read());
         state.is_in_query
+    }
+
+    /// Takes the work of a slow state machine, and returns the time that its entries take. The task has waited for the first one.
+    fn begin_slow_batch(&mut self, at: usize, shard: u16) -> Option<u64> {
+        let apply_time = self.machines[at].apply_time;
+        let state = self.state(at, shard);
+        if apply_time == 0 || state.task.is_none() || state.batch.is_some() {
+            return None;
+        }
+        let batch = state.batch.insert(state.queue.as_mut()?.take_work());
+        let entries = batch.iter().filter(|work| matches!(work, Work::Apply(..))).count() as u64;
+        (entries > 1).then(|| (entries - 1) * apply_time)
     }
 
     fn run_supervisor(&mut self, at: usize) -> Result<(), Failure> {
@@ -425,15 +443,14 @@ impl World<'_> {
         let (Some(mut applier), Some(queue)) = (state.task.take(), &mut state.queue) else {
             return Ok(Ok(()));
         };
-        let work = queue.take_work();
+        let work = state.batch.take().unwrap_or_else(|| queue.take_work());
         self.history_of(at, shard).entries(&work)?;
-        // The task has waited for its first entry or query, and the next task waits for the others.
+        // The task has waited for its first query, and the next task waits for the others.
         let machine = &mut self.machines[at];
         let entries = work.iter().filter(|work| matches!(work, Work::Apply(..))).count() as u64;
         let queries = work.iter().filter(|work| matches!(work, Work::Read(_))).count() as u64;
-        let busy =
-            entries.saturating_sub(1) * machine.apply_time + queries.saturating_sub(1) * machine.query_time;
-        if machine.apply_time + machine.query_time > 0 {
+        if machine.query_time > 0 {
+            let busy = queries.saturating_sub(1) * machine.query_time;
             machine.app.hangs_until.insert(Thread::State(shard), self.now + busy);
         }
         let is_query_timed = queries > 0 && machine.config.is_spread() && Rule::QueryIsTimed.holds();
@@ -453,6 +470,9 @@ impl World<'_> {
             Err(failure) => return Ok(Err(failure)),
         };
         state.task = state.queue.as_mut().and_then(|queue| queue.finish_task(applier));
+        if state.task.is_some() {
+            self.wake_thread(at, Thread::State(shard));
+        }
         for outcome in outcomes {
             match outcome {
                 Outcome::Report(report) => {
