@@ -7,6 +7,8 @@
 #                          rolling upgrade from the latest release, and the packages that are not published
 #   tests/run.sh --all     both, with more seeds and cases, and what a usual change cannot break: other compilers, features and
 #                          releases, the packages as users get them, and the recipes for deployment
+#   tests/run.sh --all STEP...
+#                          only these steps, with all their seeds and cases
 #
 # CONTRIBUTING.md lists the variables. The last line sums up all tests, and the exit status is 0 if every step passed.
 set -uo pipefail
@@ -14,6 +16,7 @@ set -uo pipefail
 cd "$(dirname "$0")/.."
 all=0
 [ "${1-}" != --all ] || all=1
+[[ $all = 0 || $# = 1 ]] || shift
 for file in tests/steps/*.sh; do
     . "$file"
 done

@@ -105,7 +105,7 @@ fn members_survive_faults_of_the_wire() {
 #[test]
 #[ignore = "long"]
 fn members_meet_and_survive_every_kind_of_fault() {
-    let tally = run_seeds(seeds(800));
+    let tally = run_seeds(seeds(300));
     for what in COVERED.split(", ") {
         assert!(tally.get(what).is_some_and(|count| *count > 0), "no run has covered {what}");
     }

@@ -8,8 +8,10 @@ brief=(loopback:: handover:: senders:: faults:: pipeline:: remotes:: routes:: ge
 # The step `member_simulator` runs these properties of raftring-member, because they need an optimised build.
 computing=(planner:: history::tests::)
 
-# These long tests put load on code that is no part of the transport or the member, and that hardly changes. `--all` runs them.
+# These long tests put load on code that hardly changes, or have a smaller twin. `--all` runs them.
 heavy=(
+    # The largest sizes.
+    a_fan_out_to_128_followers the_most_shards_are_backed_up
     # raft_server's log, and its duties beside etcd.
     alone:: containers:: duties:: joining:: mixed::a_ mixed::one_etcd mixed::two_etcd power:: restarts::a_member_away
     # The storage of the openraft adapters.

@@ -48,7 +48,7 @@ fn members_and_ctl(cluster: &Cluster) -> [Command; 3] {
 fn no_setting_or_flag_of_any_program_prints_a_secret() {
     let cluster = Cluster::new(1, 1);
     // Any file that exists lets a program get as far as the next one.
-    let file = PROGRAM;
+    let file = concat!(env!("CARGO_MANIFEST_DIR"), "/Cargo.toml");
     let variables = ["RAFTRING_CERT", "RAFTRING_KEY", "RAFTRING_CACERT"];
     for key in keys() {
         for variable in variables {
