@@ -1,6 +1,6 @@
 //! A cluster without a fault names no problem, and moves no leadership once it has settled.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::load::Load;
 use super::scales::{between, byte_nanos};
@@ -17,8 +17,8 @@ const SETTLING: u64 = 100 * SECOND;
 const RESTING: u64 = 80 * SECOND;
 const JOINING: u64 = 60 * SECOND;
 
-/// Even with an [`Exception`], a leadership returns and leaves again at most twice, because suspicions grow longer.
-const EXCEPTED_MOVES_MAX: usize = 4;
+/// Even with an [`Exception`], a leadership leaves each member at most twice, because that member's suspicions grow longer.
+const EXCEPTED_MOVES_MAX: usize = 2;
 
 /// The regions of the scales in which healthy members measure waits that differ as much as with a fault.
 #[derive(Clone, Copy, Debug)]
@@ -26,6 +26,7 @@ enum Exception {
     /// A member that is late only while it leads may have a narrow uplink, or too much load. It cannot tell, so it tries again.
     OverloadedUplinks,
     /// A spread member whose shards get few writes does not learn that its own state machine is as slow as the others.
+    /// That shows as soon as two writes in a row take longer than the margin.
     UnevenSlowApplies,
 }
 
@@ -79,7 +80,7 @@ pub(in crate::sim) fn rest<C: Subject>(
     ));
     let exception = if is_overloaded {
         Some(Exception::OverloadedUplinks)
-    } else if world.machines[0].config.is_spread() && apply_time > 20 * MS {
+    } else if world.machines[0].config.is_spread() && 2 * apply_time > 20 * MS {
         Some(Exception::UnevenSlowApplies)
     } else {
         None
@@ -131,17 +132,19 @@ fn check_rest<C: Subject>(
     let settled = leaders.clone();
     let mut hosts = Vec::from_iter(leaders.iter().map(|leader| leader.map(|(_, at)| at)));
     let mut named = BTreeSet::new();
-    let mut moves = vec![0; leaders.len()];
+    let mut moves = BTreeMap::new();
     for _ in 0..RESTING / SECOND {
         leaders = watch(world)?;
         for (group, leader) in leaders.iter().enumerate() {
             // A leader that loses its majority and is elected again has not moved.
             let Some((_, at)) = *leader else { continue };
-            moves[group] += usize::from(hosts[group].replace(at).is_some_and(|former| former != at));
+            if let Some(former) = hosts[group].replace(at).filter(|former| *former != at) {
+                *moves.entry((group, former)).or_insert(0) += 1;
+            }
         }
         named.extend(C::problems(world));
     }
-    let moves = moves.into_iter().max().unwrap_or(0);
+    let moves = moves.into_values().max().unwrap_or(0);
     // A spread shard may have no replica at a member of the highest priority.
     let highest = C::members(world).into_iter().map(|at| world.priority(at)).max();
     let are_preferred = world.machines[0].config.is_spread()
@@ -149,7 +152,7 @@ fn check_rest<C: Subject>(
     if leaders == settled && named.is_empty() && are_preferred {
         return Ok(());
     }
-    let outcome = format!("{moves} moves, the leaders {leaders:?}, and the problems {named:?}");
+    let outcome = format!("{moves} moves from a member, the leaders {leaders:?}, and the problems {named:?}");
     let exception = exception.ok_or_else(|| outcome.clone())?;
     println!("seed {} is {exception:?}: {outcome}", world.seed);
     check(moves <= EXCEPTED_MOVES_MAX && named.iter().all(|problem| exception.allows(problem)), || outcome)
