@@ -117,7 +117,7 @@ fn a_removal_that_0_3_0_has_left_pending_is_shown_and_cancelled() {
     cluster.launch(0, &new);
     wait_until("the removal shows", || cluster.ask(0, "leaving") == healthy);
     wait_until("the old member is named", || {
-        cluster.ask(0, &format!("cancel {healthy}")).contains(&format!("{healthy} is of an earlier release"))
+        cluster.ask(0, &format!("cancel {healthy}")).contains(&format!("{healthy} runs an earlier release"))
     });
 
     cluster.stop(1);
@@ -140,7 +140,7 @@ fn a_move_waits_until_no_member_of_0_3_0_runs_and_then_shuts_that_release_out() 
     let mut cluster = Cluster::start(WithoutShards, &[&new, &old, &new]);
     cluster.check();
     let (order, outdated) =
-        (format!("move {0} {0}", cluster.urls[2]), format!("{} is of an earlier release", cluster.urls[1]));
+        (format!("move {0} {0}", cluster.urls[2]), format!("{} runs an earlier release", cluster.urls[1]));
     for leader in [0, 1] {
         cluster.transfer(0, leader);
         wait_until("the old member is named", || cluster.ask(2, &order).contains(&outdated));

@@ -98,7 +98,9 @@ fn no_recovery_begins_beside_0_4_0_and_one_that_it_has_left_unfinished_ends_afte
     cluster.launch(survivor, &old);
     cluster.launch(upgraded, &new);
 
-    wait_until("the member refuses", || cluster.ask(upgraded, "recover 0").contains("of an earlier release"));
+    wait_until("the member refuses", || {
+        cluster.ask(upgraded, "recover 0").contains("runs an earlier release")
+    });
     let ctl = Ctl::new(&new.ctl, &cluster, survivor);
     wait_until("the command refuses", || {
         let (code, json) = ctl.run(&["recover-shard", "0", "--yes"]);
