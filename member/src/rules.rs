@@ -282,6 +282,8 @@ pub(crate) enum Rule {
     SuspectYieldsToNewMember,
     /// The waits on a link do not count while a snapshot leaves or reaches one of its ends.
     OwnSnapshotIsNoFault,
+    /// The entries that still wait when a replica has just caught up do not count as its member's delay.
+    BacklogIsNoFault,
     /// A voter's distance from the others does not count against its higher priority.
     PriorityOutranksDistance,
     /// The time that the reports of a distant voter travel does not count as its lag.

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use super::DelayMeter;
 use super::recent_waits::STALL_SLOTS_MAX;
+use crate::group::health::readiness::PATIENCE_TICKS;
 use crate::group::raft_state::RaftState;
+use crate::rules::Rule;
 
 /// Commits that follow each other more closely share one time.
 const RESOLUTION: Duration = Duration::from_millis(5);
@@ -23,6 +25,8 @@ pub(in crate::group) struct Unapplied {
     /// The write index at the last tick, and the ticks for which entries have waited without a change of it.
     write_index: u64,
     idle_ticks: u32,
+    /// A replica counts as caught up before it has applied all of its backlog. The rest is excused for this many ticks.
+    backlog_ticks: usize,
 }
 
 struct Commit {
@@ -63,7 +67,10 @@ impl Unapplied {
         let is_idle = !age.is_zero() && write_index == self.write_index;
         self.idle_ticks = if is_idle { self.idle_ticks.saturating_add(1) } else { 0 };
         self.write_index = write_index;
-        if has_caught_up && self.idle_ticks < STALL_SLOTS_MAX {
+        let has_backlog = !age.is_zero() && Rule::BacklogIsNoFault.holds();
+        let ticks_left = if has_backlog { self.backlog_ticks.saturating_sub(1) } else { 0 };
+        self.backlog_ticks = if has_caught_up { ticks_left } else { PATIENCE_TICKS };
+        if self.backlog_ticks == 0 && self.idle_ticks < STALL_SLOTS_MAX {
             meter.note_state_wait(age);
         }
         if std::mem::take(&mut self.has_committed) {
