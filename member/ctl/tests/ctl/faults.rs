@@ -228,7 +228,7 @@ fn a_backup_survives_cut_chunks_and_only_a_whole_one_replaces_a_file() {
     // The only call tells the history of the failure.
     site.expect(1, "backup missing/file");
     assert!(is_untouched() && proxied.count(is_order) == 1);
-    has(&site.expect(0, "events"), "missing");
+    wait_for("the history has it", || site.expect(0, "events").contains("missing").then_some(()));
     std::os::unix::fs::symlink("file", site.path("link")).expect("a link");
     site.expect(0, "backup link");
     assert!(
