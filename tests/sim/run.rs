@@ -240,14 +240,27 @@ fn wait_for_recovery(world: &World) -> Vec<End> {
             assert!(elapsed() < began + bound, "not all streams are up {bound:?} after the last fault");
             continue;
         };
-        if ends.iter().all(|end| end.with_pipe(|pipe| pipe.unacked == 0)) {
+        if !has_backlog(world, &ends) && !has_other_connections(world, &ends) {
             return ends;
         }
         assert!(
             elapsed() < began + BACKLOG_BOUND,
-            "there is a backlog {BACKLOG_BOUND:?} after the last fault"
+            "there is a backlog or another connection {BACKLOG_BOUND:?} after the last fault"
         );
     }
+}
+
+/// A sender that waits for credit has a backlog, although its socket is empty.
+fn has_backlog(world: &World, ends: &[End]) -> bool {
+    let mut streams = world.nodes.iter().flat_map(|node| &node.streams);
+    streams.any(|(&(_, kind), stream)| stream.peer.stats(kind).queued_messages > 0)
+        || ends.iter().any(|end| end.with_pipe(|pipe| pipe.unacked > 0))
+}
+
+/// The hello of a process that has died since can still replace a link, because its receiver cannot tell which process is newer.
+fn has_other_connections(world: &World, ends: &[End]) -> bool {
+    let mut open_ends = world.nodes.iter().flat_map(|node| node.open_ends());
+    open_ends.any(|end| !ends.contains(&end) && !ends.contains(&end.other()))
 }
 
 /// Every topic that the members can use arrives.

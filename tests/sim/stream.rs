@@ -131,7 +131,10 @@ impl Stream {
                     note("links by a retry", link.end);
                     self.hand_to_reader(link);
                 }
-                Some(stream) => stream.end.hang_up(),
+                Some(stream) => {
+                    self.negotiation.borrow_mut().fallback.handle_unconfirmed_retry(now());
+                    stream.end.hang_up();
+                }
                 None => {}
             }
         }

@@ -97,9 +97,11 @@ impl<S> Outbound<S> {
         replace_at.filter(|&at| at > now).map_or(Admission::Now, Admission::At)
     }
 
-    /// Makes a connection the current one, and decides when it may be replaced.
+    /// Makes a connection the current one, and decides when it may be replaced. It supersedes a connection that waits, whose dial
+    /// the peer may have given up long before its turn.
     pub fn begin(&mut self, socket: S, now: Instant) {
         debug_assert!(self.connection.is_none(), "the old connection is closed first");
+        self.newest += 1;
         self.connection =
             Some(Connection { socket, phase: Phase::Opening, since: now, echoes: None, owed_echo: None });
         let minute = self.minute.filter(|&(since, _)| now < since + Duration::from_secs(60));
@@ -178,6 +180,15 @@ mod tests {
         assert_eq!(outbound.admit(second, now), Admission::Superseded);
         assert_eq!(outbound.admit(third, now), Admission::At(now + REPLACE_INTERVAL));
         assert_eq!(outbound.admit(third, now + REPLACE_INTERVAL), Admission::Now);
+    }
+
+    #[test]
+    fn a_connection_that_waits_does_not_replace_a_later_link() {
+        let mut outbound = Outbound::default();
+        let now = Instant::now();
+        let waiting = outbound.arrive(false);
+        outbound.begin((), now);
+        assert_eq!(outbound.admit(waiting, now + REPLACE_PENALTY), Admission::Superseded);
     }
 
     #[test]

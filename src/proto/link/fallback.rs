@@ -60,6 +60,12 @@ impl Fallback {
         self.retry_at = Some(now + pause);
     }
 
+    /// A retry has got a stream. Its server closes the old stream, so that stream lasts only if the response was changed on its way.
+    pub fn handle_unconfirmed_retry(&mut self, now: Instant) {
+        self.handle_failure(NoLinkReason::Proxied, now);
+        self.needs_stream = false;
+    }
+
     /// A request for a stream has timed out. The server delays streams that were replaced too often, but not links.
     pub const fn handle_stream_timeout(&mut self) {
         self.needs_stream = false;
@@ -117,5 +123,15 @@ mod tests {
         assert_eq!(fail_for(NoLinkReason::HelloFailed, 16_000), (retries, vec![5_000]));
         assert_eq!(fail_for(NoLinkReason::Proxied, 130_000), (vec![60_000, 120_000], vec![5_000]));
         assert_eq!(fail_for(NoLinkReason::NotConfirmed, 130_000), (vec![], vec![5_000]));
+    }
+
+    #[test]
+    fn retries_go_on_if_the_old_stream_outlasts_an_unconfirmed_one() {
+        let (mut fallback, start) = (Fallback::default(), Instant::now());
+        fallback.handle_failure(NoLinkReason::NotConfirmed, start);
+        fallback.handle_unconfirmed_retry(start);
+        assert!(fallback.offers());
+        assert!(!fallback.poll_retry(start + PROXY_PAUSE / 2));
+        assert!(fallback.poll_retry(start + PROXY_PAUSE));
     }
 }

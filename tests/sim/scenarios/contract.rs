@@ -1,5 +1,6 @@
 //! What an engine's links promise at a stop, beside an application that takes nothing, and with huge messages.
 
+use raftring::simulation::now;
 use raftring::{Priority, StreamKind};
 
 use super::{connected, delivered, settle, written};
@@ -87,6 +88,25 @@ pub(super) fn a_broken_link_is_replaced_while_its_messages_wait() {
     set_appetite(|_, _| true);
     settle(&world);
     assert_eq!([BULK, URGENT].map(delivered), [2, 1]);
+}
+
+#[test]
+fn a_new_link_that_is_not_read_lasts_although_the_other_has_long_been_down() {
+    let world = with_untaken_messages();
+    let mut redial = world.stream(1, 0, StreamKind::Message).redial.borrow_mut();
+    // The quick dials after a close would ignore the pause.
+    redial.handle_closed(now());
+    redial.end_quick_dials();
+    redial.hold(now(), ms(60_000));
+    drop(redial);
+    written(&world, StreamKind::Message).inject(Fault::Reset);
+    world.run_for(ms(4_000));
+    written(&world, StreamKind::Msgapp).inject(Fault::Reset);
+    world.run_for(ms(2_000));
+    let link = written(&world, StreamKind::Msgapp);
+    world.run_for(ms(2_500));
+    assert_eq!(written(&world, StreamKind::Msgapp), link);
+    assert!(world.connections_of(&[StreamKind::Message]).is_none());
 }
 
 #[test]
