@@ -72,11 +72,11 @@ fn the_member_of_a_replica_that_differs_gives_right_answers() {
     }
 }
 
+/// The sender and the receiver each refuse the copy here. A case without shards notices `DifferentReplicaIsNoSource` alone.
 #[test]
 #[ignore = "long"]
 fn of_two_replicas_that_disagree_none_is_copied_or_given_up_until_the_operator_has_chosen() {
-    let rules = [Rule::DifferentReplicaIsNoSource, Rule::LastSourceStays];
-    assert_needs(&rules, Shape::EVERYWHERE, |world| {
+    assert_needs(&[Rule::LastSourceStays], Shape::EVERYWHERE, |world| {
         let [wrong, right, lost] = world.homes_of(0)[..] else { return Err("not three replicas".into()) };
         world.switch_off(lost);
         world.end(lost, End::LostDisk);
