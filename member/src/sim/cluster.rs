@@ -26,7 +26,7 @@ pub(super) trait Cluster: Sized + 'static {
     type Fault: Copy + Debug;
 
     /// The time by which a wait that begins now must be over.
-    fn deadline(now: u64) -> u64;
+    fn deadline(&self, now: u64) -> u64;
 
     /// Describes more than the own groups, for the message of a failed run.
     fn describe(_world: &World<'_, Self>) -> String {

@@ -158,7 +158,7 @@ impl Cluster for WithShards {
     type Event = ShardsEvent;
     type Fault = ShardFault;
 
-    fn deadline(now: u64) -> u64 {
+    fn deadline(&self, now: u64) -> u64 {
         now + PATIENCE
     }
 

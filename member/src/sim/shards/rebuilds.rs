@@ -63,9 +63,12 @@ impl World<'_> {
         };
         let mut names = self.machines[at].dir.names().expect("names");
         names.retain(|name| is_of_shard(name.trim_start_matches(AWAY)));
+        let member = MemberId(self.machines[at].id.unwrap_or(0));
+        let table = self.cluster.root.table();
+        // A member that was down has not created the replicas that it has got meanwhile.
+        let rows = table.shards.iter().filter(|row| row.is_at(member) && row.joining_home() != Some(member));
         // An interrupted creation or deletion may have left other directories.
-        names.iter().any(is_damaged)
-            && self.cluster.root.table().count_at(MemberId(self.machines[at].id.unwrap_or(0))) <= names.len()
+        names.iter().any(is_damaged) && rows.count() <= names.len()
     }
 
     /// A replica that stops only itself must not hide a bug.

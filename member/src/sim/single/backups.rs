@@ -139,6 +139,7 @@ impl World<'_> {
         let first_id = self.next_number();
         self.history = std::mem::take(&mut self.history).continued(origin.cluster, count, first_id);
         self.cluster.repeater = Default::default();
+        self.cluster.began_at = self.now;
         origin
     }
 }

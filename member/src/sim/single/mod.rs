@@ -72,6 +72,8 @@ struct Single {
     may_move_back: bool,
     /// The cluster may have a single voter.
     may_be_alone: bool,
+    /// The time of the last restore or recovery. The earlier cluster may have waited for a minute for its preferred leader.
+    began_at: u64,
 }
 
 #[derive(Default)]
@@ -98,8 +100,8 @@ impl Cluster for Single {
     type Fault = SingleFault;
 
     /// The runs of `late` go on for longer, in short steps.
-    fn deadline(now: u64) -> u64 {
-        END.max(now + 2 * SECOND)
+    fn deadline(&self, now: u64) -> u64 {
+        (self.began_at + END).max(now + 2 * SECOND)
     }
 
     fn group_dir(dir: &SimDir) -> SimDir {
