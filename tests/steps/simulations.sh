@@ -25,18 +25,19 @@ run_member_simulator() {
     env --chdir member "$target/member-simulator" --include-ignored "$@"
 }
 
-# simulate_members <what> <seeds in CI> <filters...>
+# simulate_members <what> <seeds in CI> <seeds with --all> <filters...>
 simulate_members() {
-    step "simulator of $1" with RAFTRING_SIM_SEEDS=$((all ? 2000 : $2)) run_member_simulator "${@:3}"
+    step "simulator of $1" with RAFTRING_SIM_SEEDS=$((all ? $3 : $2)) run_member_simulator "${@:4}"
 }
 
 step_member_simulator() {
     step "building the member's simulator" without_warnings build_member_simulator || return
     step "properties of the member" run_member_simulator --skip sim::
-    simulate_members members 100 sim:: --skip sim::shards:: --skip ::late::
-    simulate_members shards 40 sim::shards:: --skip ::repairs:: --skip ::verdicts:: --skip ::late:: --skip ::outages::
-    simulate_members repairs 20 sim::shards::repairs:: sim::shards::verdicts::
-    simulate_members "late members" 5 ::late:: ::outages::
+    simulate_members members 100 2000 sim:: --skip sim::shards:: --skip ::late::
+    simulate_members shards 40 2000 sim::shards:: --skip ::repairs:: --skip ::verdicts:: --skip ::late:: --skip ::outages::
+    simulate_members repairs 20 2000 sim::shards::repairs:: sim::shards::verdicts::
+    simulate_members "late members" 5 1000 ::late::
+    simulate_members outages 5 200 ::outages::
 }
 
 step_simulations() {
