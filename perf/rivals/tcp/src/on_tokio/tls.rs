@@ -1,5 +1,6 @@
 //! Connections with tokio-rustls.
 
+use std::io::{self, ErrorKind};
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
@@ -54,8 +55,17 @@ impl Security {
     }
 }
 
-/// Reads and writes over TLS.
+/// Reads and writes over TLS. On a busy machine a short run can end, and shut its sockets down, before the handshake is done.
 pub(super) async fn exchange(end: End, security: Arc<Security>) -> Result<()> {
+    let is_shut_down =
+        |error: &io::Error| matches!(error.kind(), ErrorKind::BrokenPipe | ErrorKind::UnexpectedEof);
+    match shake_hands_and_exchange(end, &security).await {
+        Err(error) if error.downcast_ref().is_some_and(is_shut_down) => Ok(()),
+        result => result,
+    }
+}
+
+async fn shake_hands_and_exchange(end: End, security: &Security) -> Result<()> {
     // rustls asks for 4 KiB at a time.
     let socket = BufReader::with_capacity(READ_BYTES, TcpStream::from_std(end.socket)?);
     if end.is_leaders {
