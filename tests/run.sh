@@ -29,20 +29,19 @@ short_steps() {
 }
 
 long_steps() {
-    build_long_tests
-    build_unpublished
-    run build_release lints rustdoc doctests
     # A step in the background that installed it could meet the lock of another installation.
     need protoc protobuf-compiler
-    # The simulators get the CPU time that the tests with real processes leave. The fault tests come first, because they alone do
-    # not wait for cargo's lock while the simulator is built.
-    in_background 19 scripts dependencies member_simulator models
+    # These steps get the CPU time that the builds and the tests with real processes leave. Only the last takes cargo's lock.
+    in_background 19 scripts dependencies models member_simulator
+    build_long_tests
+    build_unpublished
+    run build_release lints doctests
     run faults examples long_tests unpublished benchmarks variants
     finish_background
 }
 
 release_steps() {
-    run features fuzz_targets rust_version musl go other_features packages dependents latest_openraft
+    run rustdoc features fuzz_targets rust_version musl go other_features packages dependents latest_openraft
     run simulations exhaustive heavy_tests etcd old_upgrades deployment supervisors redis_clients
 }
 

@@ -23,8 +23,9 @@ checked_features=$documented_features,test-support,simulator,raftring-member-loa
 step_lints() {
     local packages=("${everything[@]}" --features "$checked_features")
     if [[ ${RUSTC_WORKSPACE_WRAPPER-} = */clippy-driver ]]; then
-        # `.ci/run` builds with clippy, so the tests and the examples need no second pass.
-        check "lints" "${packages[@]}" --lib --bins --bench '*'
+        # `.ci/run` builds with clippy, so only what no test builds is left. A check would compile all dependencies again.
+        step "lints of the benchmarks" without_warnings cargo build --locked --bench '*'
+        step "lints of the unpublished programs" without_warnings cargo build --locked "${unpublished[@]}" --bins --bench '*'
     else
         check "lints" "${packages[@]}" --all-targets
         check "lints of the long tests" "${packages[@]}" "${long_binaries[@]}"

@@ -12,6 +12,7 @@ computing=(planner:: history::tests::)
 heavy=(
     # The largest sizes.
     a_fan_out_to_128_followers the_most_shards_are_backed_up
+    threads_and_file_descriptors_do_not_grow a_low_soft_limit_is_raised
     # raft_server's log, and its duties beside etcd.
     alone:: containers:: duties:: joining:: mixed::a_ mixed::one_etcd mixed::two_etcd power:: restarts::a_member_away
     # The storage of the openraft adapters.
@@ -27,7 +28,8 @@ long_binaries=(--test upgrade --test processes)
 everything=(--workspace --no-default-features --features tls-ring)
 
 # Without a selection, cargo takes the published crates and the fixtures. These are all others.
-unpublished=("${everything[@]}" --features raftring-member-load/spread "${published[@]/#/--exclude=}" --exclude=raftring-testkit)
+unpublished=("${everything[@]}" --features "raftring-member-load/spread raftring-perf/zstd")
+unpublished+=("${published[@]/#/--exclude=}" --exclude=raftring-testkit)
 
 # Prints the arguments that leave out the long tests of other steps.
 skips() {
