@@ -75,7 +75,8 @@ build_programs() {
     sed -i -e 's|^members = \[$|members = ["programs/*",|' -e '/^\[profile\./,$d' "$manifest"
     sed -n '/^\[profile\./,$p' Cargo.toml >>"$manifest"
     step "programs of earlier releases" with CARGO_BUILD_BUILD_DIR="$target" RUSTC_WORKSPACE_WRAPPER="$(command -v env)" \
-        cargo build --manifest-path "$manifest" --target-dir "$target/released/target" "${unpublished[@]}" --example 'released_*_*'
+        cargo build --manifest-path "$manifest" --target-dir "$target/released/target" "${unpublished_in_0_6[@]}" \
+        --example 'released_*_*'
 }
 
 # Builds the programs of 0.6.0.
