@@ -158,6 +158,8 @@ pub(crate) enum Rule {
     OldRecordsAreFlushed,
     /// The room for the records that only the journal has is set aside.
     BacklogKeepsItsRoom,
+    /// A checkpoint fails like a snapshot if the log's manifest would have no room for it.
+    CheckpointMustFit,
     /// The shards share one budget for their entries in memory.
     BudgetIsShared,
     /// Only a few shards at a time take and send snapshots for other members.
@@ -368,6 +370,8 @@ pub(crate) enum Rule {
     DifferentReplicaRelays,
     /// While replicas differ, no rebuild or removal takes one away unless another one may be copied.
     LastSourceStays,
+    /// A shard is not said to lack a source while its new leader has not heard the other replicas.
+    MissingSourceMustLast,
     /// A recovery prefers a replica that does not differ.
     SurvivorIsTrusted,
     /// A shard removes the replica of a lost member before it promotes another one.

@@ -9,6 +9,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use std::{io, iter};
 
 use bytes::Bytes;
+use prost::Message as _;
 
 use super::checks::AnswerHasher;
 use super::clients::Clients;
@@ -497,9 +498,17 @@ impl<S: StateMachine> Applier<S> {
             has_foreign_keys: false,
         };
         let checkpoint = Checkpoint { snapshot, head, file_bytes: None };
-        if file != WithFile::Always && is_synced {
+        // The log's manifest gets a copy of the checkpoint, and the member stops if that write fails.
+        let manifest_bytes =
+            if Rule::CheckpointMustFit.holds() { checkpoint.encoded_len() as u64 } else { 0 };
+        let lacks_room = dir.free_bytes().is_ok_and(|free| free < manifest_bytes);
+        if file != WithFile::Always && is_synced && !lacks_room {
             return Ok(Outcome::Report(Report::Checkpoint(Box::new(checkpoint))));
         }
+        if file == WithFile::Never {
+            return Ok(Outcome::Report(Report::NotSynced));
+        }
+        let reserve = reserve.max(manifest_bytes);
         let attempt = Attempt { checkpoint, reserve, saving: Arc::clone(&self.progress.saving) };
         Ok(match catching(|| Ok(self.state.frozen_view().or_else(|| self.view_of_copy(may_copy)))) {
             Ok(Some(save)) => Outcome::View(Box::new(StateView { save, attempt })),

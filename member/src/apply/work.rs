@@ -65,7 +65,7 @@ pub(crate) enum Report {
     /// The state is durable. The checkpoint is boxed, because every call travels in an `Input`, which is as large as the largest
     /// report.
     Checkpoint(Box<Checkpoint>),
-    /// The state machine cannot sync, and no file was wanted.
+    /// The state machine cannot sync or the checkpoint has no room, and no file was wanted.
     NotSynced,
     /// The snapshot has failed for this cause, and its file was discarded.
     SnapshotFailed(String),

@@ -68,12 +68,15 @@ impl Links {
         percentile(link.urgent.waits.percentiles()).max(overdue)
     }
 
-    /// The link's usual wait is compared with the high waits of the others, which need fewer samples.
+    /// The link's usual wait is compared with the high waits of the others, which need fewer samples. A long link hides jitter, so a
+    /// third voter offers no detour if it is more distant than the link is slow.
     fn is_late(&self, member: u64, own_delay: Duration) -> bool {
         let wait = self.network_wait(member, |it| it.usual);
         let is_outlier = |other| is_worth_naming(wait, other);
+        let round_trip = self.by_member[&member].distance.unwrap_or(WAIT_MAX) + wait;
+        let offers_detour = |link: &Link| link.leads_to_voter && link.distance < Some(round_trip);
         let mut thirds =
-            self.responses().filter(|(id, _)| *id != member && self.by_member[id].leads_to_voter);
+            self.responses().filter(|(id, _)| *id != member && offers_detour(&self.by_member[id]));
         is_outlier(own_delay)
             && self.responses().all(|(id, end)| id != member || !end.is_suspect && is_outlier(end.high()))
             && thirds.any(|(id, third)| {

@@ -169,6 +169,18 @@ fn a_slow_link_is_broken_and_a_long_one_is_not() {
 }
 
 #[test]
+fn a_slow_link_is_not_broken_while_it_is_quicker_than_the_links_to_the_third_member() {
+    let links = |slow| move |one, other| Some(if (one, other) == (1, 2) { slow } else { 100 });
+    for (slow, broken) in [(90, vec![]), (150, vec![2])] {
+        let mut meters = Meters::new();
+        meters.run(10, links(2));
+        meters.of(1).note_load();
+        meters.run(10, links(slow));
+        assert_eq!(meters.cut_off()[0], broken);
+    }
+}
+
+#[test]
 fn no_member_counts_the_waits_of_one_that_receives_a_snapshot() {
     let mut meters = Meters::new();
     meters.run(10, |_, _| Some(2));

@@ -96,7 +96,7 @@ pub enum Problem {
         index: u64,
     },
     /// Every replica that runs and keeps up [differs](Self::DifferentReplica), so none is copied, and no replica is repaired or
-    /// added. At most eight are listed.
+    /// added. A shard is listed after an election timeout, and at most eight are.
     NoReplicaToCopy {
         /// The number of the shard, or `None` without shards.
         shard: Option<u16>,

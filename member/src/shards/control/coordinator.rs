@@ -24,6 +24,7 @@ use crate::limits::RECENT_TICKS;
 use crate::rules::Rule;
 use crate::shards::health::cluster_clock::ClusterClock;
 use crate::shards::health::cluster_view::{ClusterView, Findings};
+use crate::shards::health::differences::Differences;
 use crate::shards::health::failed_dials::{FailedDials, Probes};
 use crate::shards::health::impaired_members::{self, SlowMembers};
 use crate::shards::health::lagging_members::{LaggingMembers, with_lagging_voters};
@@ -85,6 +86,7 @@ pub(crate) struct Coordinator {
     failed_dials: FailedDials,
     links: BrokenLinks,
     lagging: LaggingMembers,
+    differences: Differences,
     moves: MoveTracker,
     silence: SilenceTracker,
     witness: Witness,
@@ -162,6 +164,7 @@ impl Coordinator {
             failed_dials: FailedDials::default(),
             links: BrokenLinks::default(),
             lagging: LaggingMembers::default(),
+            differences: Differences::default(),
             moves: MoveTracker::default(),
             silence: SilenceTracker::default(),
             witness: Witness::default(),
@@ -275,6 +278,7 @@ impl Coordinator {
 
         let findings = Findings {
             plan: &self.plan,
+            differences: self.differences.tick(&context),
             links: &self.links,
             slow,
             lagging: &self.lagging,

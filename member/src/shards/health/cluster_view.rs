@@ -1,7 +1,6 @@
 //! The health of all shards. With spread shards it follows from the reports of their leaders, and otherwise
 //! from the local replicas.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -48,6 +47,7 @@ pub(crate) struct ClusterView {
 /// What the other parts of the coordinator have found out at this tick.
 pub(crate) struct Findings<'a> {
     pub(crate) plan: &'a Plan,
+    pub(crate) differences: Vec<Problem>,
     pub(crate) links: &'a BrokenLinks,
     pub(crate) slow: &'a SlowMembers,
     pub(crate) lagging: &'a LaggingMembers,
@@ -280,7 +280,7 @@ fn late_members(Context { root, reports, .. }: &Context<'_>, findings: &Findings
 fn other_problems(context: &Context<'_>, findings: &Findings<'_>) -> Vec<Problem> {
     let Context { table, root, reports, .. } = context;
     let url = |member: MemberId| root.membership.member_url(member).to_owned();
-    let mut problems = differences(context);
+    let mut problems = findings.differences.clone();
     for (member, report) in reports.iter() {
         for failed in report.failed.iter().take(NAMED_REPLICAS_MAX) {
             let shard = failed.shard as u16;
@@ -309,36 +309,6 @@ fn other_problems(context: &Context<'_>, findings: &Findings<'_>) -> Vec<Problem
             problems.push(Problem::StalledMove(shard, url(target)));
         }
     }
-    problems
-}
-
-/// The replicas that differ, also at members that are down, and their shards that have no source left.
-fn differences(context: &Context<'_>) -> Vec<Problem> {
-    let Context { table, root, reports, .. } = context;
-    let mut by_member = BTreeMap::<MemberId, BTreeMap<u16, u64>>::new();
-    for (member, report) in reports.iter().filter(|(_, report)| !report.different.is_empty()) {
-        by_member.insert(member, report.different.iter().map(|it| (it.shard as u16, it.index)).collect());
-    }
-    for (row, shard) in table.shards.iter().zip(0..).filter(|(row, _)| !row.different.is_empty()) {
-        for replica in row.replicas.iter().filter(|it| root.membership.has_member(it.home)) {
-            if let Some(index) = row.difference(replica.id) {
-                by_member.entry(replica.home).or_default().insert(shard, index);
-            }
-        }
-    }
-
-    let mut problems = Vec::new();
-    let mut shards = BTreeSet::new();
-    for (member, differences) in by_member {
-        shards.extend(differences.keys().copied());
-        for (shard, index) in differences.into_iter().take(NAMED_REPLICAS_MAX) {
-            let url = root.membership.member_url(member).to_owned();
-            problems.push(Problem::DifferentReplica { shard: Some(shard), url, index });
-        }
-    }
-    shards.retain(|shard| context.sources(*shard).is_some_and(|sources| sources.lack_source(None)));
-    let named = shards.into_iter().take(NAMED_REPLICAS_MAX);
-    problems.extend(named.map(|shard| Problem::NoReplicaToCopy { shard: Some(shard) }));
     problems
 }
 

@@ -10,6 +10,7 @@
 //! | [`links`] | collects the broken links of all members |
 //! | [`impaired_members`], [`silence`] | find the members that get no replicas, and those that lose theirs |
 //! | [`lagging_members`] | finds the members that keep shards under-replicated for long |
+//! | [`differences`] | names the replicas that differ, and the shards without a source |
 //! | [`move_progress`] | finds the replica moves that make no progress |
 //! | [`move_bytes`] | estimates the bytes that the moves have left, when an operator asks |
 //! | [`cluster_clock`] | finds the time on which the members agree, and the wrong clocks |
@@ -19,6 +20,7 @@
 
 pub(crate) mod cluster_clock;
 pub(crate) mod cluster_view;
+pub(crate) mod differences;
 pub(crate) mod failed_dials;
 pub(crate) mod impaired_members;
 pub(crate) mod lagging_members;

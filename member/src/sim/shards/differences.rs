@@ -59,6 +59,30 @@ fn a_replica_that_differs_does_not_outvote_the_last_right_one_after_a_lost_disk_
 
 #[test]
 #[ignore = "long"]
+fn a_shard_does_not_lack_a_source_because_its_leader_is_new() {
+    assert_needs(&[Rule::MissingSourceMustLast], Shape::SPREAD, |world| {
+        let [_, right, other] = let_leader_differ(world)?;
+        // The replica that differs has the longest log then, and wins the next election.
+        for at in [right, other] {
+            world.machines[at].cut_off(world.now + SECOND / 2);
+        }
+        world.run_for(SECOND / 4)?;
+        for at in 0..world.machines.len() {
+            world.end(at, End::Kill);
+        }
+        for _ in 0..100 {
+            world.run_for(SECOND / 10)?;
+            let problems = world.problems();
+            check(!problems.contains(&Problem::NoReplicaToCopy { shard: Some(0) }), || {
+                format!("{problems:?}")
+            })?;
+        }
+        Ok(())
+    });
+}
+
+#[test]
+#[ignore = "long"]
 fn the_member_of_a_replica_that_differs_gives_right_answers() {
     for shape in LAYOUTS {
         assert_needs(&[Rule::DifferentReplicaRelays], shape, |world| {

@@ -2,6 +2,7 @@
 
 use super::World;
 use super::cases::SHARDS;
+use super::impairments::Impairment;
 use super::moves::assert_needs;
 use super::run::Shape;
 use super::state::FREEING_BYTES;
@@ -53,6 +54,21 @@ fn replicas_leave_small_disks_before_they_are_full() {
         let moved = world.counts.deleted_replicas;
         world.run_for(20 * SECOND)?;
         check(world.counts.deleted_replicas == moved, || "the replicas do not rest".into())
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn a_checkpoint_that_is_larger_than_the_free_space_stops_no_member() {
+    assert_needs(&[Rule::CheckpointMustFit], Shape::SPREAD, |world| {
+        // The answers of submitted writes are in each checkpoint.
+        world.cluster.submits = true;
+        world.cluster.busy_shards = 1;
+        world.call_interval = 20 * MS;
+        world.run_for(20 * SECOND)?;
+        let lives = world.lives();
+        world.survive(Impairment::FullDisk(world.homes_of(0)[0]), None)?;
+        check(world.lives() == lives, || "a member has stopped".into())
     });
 }
 
