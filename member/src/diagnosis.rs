@@ -448,7 +448,7 @@ impl Refusal {
                 format!("the replica at {url} is behind its leader, so it cannot be copied"),
                 [Cure::Retry, Cure::ChooseReplica],
             )
-            .advise("try again, or choose another replica"),
+            .advise("check again, because a snapshot may replace its state, or choose another replica"),
             Self::NeedsFailedReplicas { shard, urls, cause } => Diagnosis::new(
                 "needs_failed_replicas",
                 format!(

@@ -372,6 +372,8 @@ pub(crate) enum Rule {
     LastSourceStays,
     /// A shard is not said to lack a source while its new leader has not heard the other replicas.
     MissingSourceMustLast,
+    /// A choice is refused if a snapshot replaces the state of its replica while the call waits.
+    ReplacedStateIsNotChosen,
     /// A recovery prefers a replica that does not differ.
     SurvivorIsTrusted,
     /// A shard removes the replica of a lost member before it promotes another one.

@@ -51,7 +51,7 @@ impl Rebuild {
         if let Some(refusal) = recovery::blame_failed_replicas(sources, context) {
             return Step::refuse_if(is_settled, refusal);
         }
-        let mut next = match self.source.as_ref().map(|choice| choice.chosen_row(sources, context)) {
+        let mut next = match self.source.as_mut().map(|choice| choice.chosen_row(sources, context)) {
             Some(Ok(chosen)) => chosen,
             Some(Err(refusal)) => return Step::refuse_if(is_settled, refusal),
             None if sources.must_keep(self.member) => {

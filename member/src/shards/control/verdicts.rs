@@ -8,6 +8,7 @@ use super::context::{Context, Step};
 use super::sources::Sources;
 use crate::Refusal;
 use crate::apply::checks::Verdict;
+use crate::rules::Rule;
 use crate::shards::table::Row;
 use crate::wire::ids::MemberId;
 
@@ -24,6 +25,8 @@ pub(crate) struct Choice {
     shard: u16,
     member: MemberId,
     first_version: Option<u64>,
+    /// True once the call has seen the replica with a state that is no copy.
+    was_original: bool,
 }
 
 impl Judgment {
@@ -44,7 +47,7 @@ impl Judgment {
 
 impl Choice {
     pub(crate) const fn new(shard: u16, member: MemberId) -> Self {
-        Self { shard, member, first_version: None }
+        Self { shard, member, first_version: None, was_original: false }
     }
 
     pub(super) fn step(&mut self, context: &Context<'_>, is_settled: bool) -> Step {
@@ -59,7 +62,7 @@ impl Choice {
     }
 
     /// Returns the row for the next table, in which all other replicas that have a state differ.
-    pub(super) fn chosen_row(&self, sources: Sources<'_>, context: &Context<'_>) -> Result<Row, Refusal> {
+    pub(super) fn chosen_row(&mut self, sources: Sources<'_>, context: &Context<'_>) -> Result<Row, Refusal> {
         let Context { table, root, reports, .. } = context;
         if let Some((outdated, _)) = reports.iter().find(|(_, report)| !report.follows_verdicts) {
             return Err(Refusal::Outdated(root.membership.member_url(outdated).to_owned()));
@@ -72,7 +75,11 @@ impl Choice {
         if let Some(failure) = reports.failure_of(self.shard, chosen) {
             return Err(Refusal::ShardFailed(failure.cause.clone()));
         }
-        if !sources.keeps_up(chosen) {
+        // A replica that catches up by a snapshot while the call waits has lost the state that the operator meant.
+        self.was_original |= !sources.is_copy(chosen);
+        let is_replaced =
+            self.was_original && sources.is_copy(chosen) && Rule::ReplacedStateIsNotChosen.holds();
+        if is_replaced || !sources.keeps_up(chosen) {
             return Err(Refusal::ReplicaIsBehind(root.membership.member_url(self.member).to_owned()));
         }
         let others = sources.row.listed().filter(|it| **it != chosen && !sources.is_empty(**it));

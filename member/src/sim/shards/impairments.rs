@@ -278,17 +278,32 @@ impl World<'_> {
             (
                 Impairment::FailedReplica(at, of),
                 Problem::FailedReplica { shard, url, .. } | Problem::FailedMove { shard, url, .. },
-            )
-            | (
+            ) => (of, self.url(at)) == (shard, url),
+            // A follower that lags may get a snapshot before the difference is found.
+            (
                 Impairment::DifferentReplica(at, of),
                 Problem::DifferentReplica { shard: Some(shard), url, .. },
-            ) => (of, self.url(at)) == (shard, url),
+            ) => {
+                of == shard
+                    && self
+                        .machine_at(&url)
+                        .is_some_and(|named| named == at || self.has_copy_of(named, at, shard))
+            }
             // Of two replicas, one is half.
             (Impairment::FailedReplica(_, of), Problem::FailedShard { shard, .. }) => {
                 of == shard && self.homes_of(shard).len() < 3
             }
             _ => false,
         }
+    }
+
+    /// True if the replica at the machine `at` has got its state from the one at `source`.
+    fn has_copy_of(&self, at: usize, source: usize, shard: u16) -> bool {
+        let replica = |at: usize| {
+            let info = self.machines[at].app.member()?.registry.replica(shard);
+            info.running().map(|(id, view)| (id, view.progress.checks.marks()))
+        };
+        replica(at).zip(replica(source)).is_some_and(|((_, marks), (id, _))| marks.source == Some(id.0))
     }
 
     /// What any member reports. The problems of zones are left out, because they follow from the shape of the cluster.

@@ -265,8 +265,12 @@ fn the_right_state_outlasts_any_verdict_and_choice() {
 }
 
 /// Each rule with a seed that notices it.
-const RULES: [(Rule, u64); 3] =
-    [(Rule::CopyIsNoWitness, 18), (Rule::SourceSharesDoubt, 217), (Rule::DoubtedReplicaIsKept, 6)];
+const RULES: [(Rule, u64); 4] = [
+    (Rule::CopyIsNoWitness, 18),
+    (Rule::SourceSharesDoubt, 217),
+    (Rule::DoubtedReplicaIsKept, 6),
+    (Rule::ReplacedStateIsNotChosen, 3137),
+];
 
 #[test]
 #[ignore = "long"]
