@@ -61,13 +61,17 @@ fn replicas_leave_small_disks_before_they_are_full() {
 #[ignore = "long"]
 fn a_checkpoint_that_is_larger_than_the_free_space_stops_no_member() {
     assert_needs(&[Rule::CheckpointMustFit], Shape::SPREAD, |world| {
-        // The answers of submitted writes are in each checkpoint.
-        world.cluster.submits = true;
-        world.cluster.busy_shards = 1;
-        world.call_interval = 20 * MS;
-        world.run_for(20 * SECOND)?;
+        let full = world.homes_of(0)[0];
+        let kinds = &mut world.state(full, 0).list().ok_or("the shard does not run")?.kinds;
+        kinds.has_own_disk = true;
+        kinds.syncs = true;
+        // Each concurrent write leaves its client and its answer in all later checkpoints.
+        for _ in 0..300 {
+            world.submit(full, 0);
+        }
+        world.run_for(10 * SECOND)?;
         let lives = world.lives();
-        world.survive(Impairment::FullDisk(world.homes_of(0)[0]), None)?;
+        world.survive(Impairment::FullDisk(full), None)?;
         check(world.lives() == lives, || "a member has stopped".into())
     });
 }
