@@ -147,7 +147,7 @@ impl World<'_> {
         let id = self.member(at).id;
         self.switch_off(at);
         self.run_for(REPLACE_AFTER)?;
-        self.run_until(|world| world.cluster.root.table().count_at(MemberId(id)) == 0)?;
+        self.run_with_room_until(|world| world.cluster.root.table().count_at(MemberId(id)) == 0)?;
         self.run_until_healthy()
     }
 

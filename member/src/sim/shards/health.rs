@@ -42,14 +42,18 @@ impl World<'_> {
         check(self.cluster.early_answers.is_empty(), || {
             format!("answered writes are lost: {:?}", self.cluster.early_answers)
         })?;
-        let has_recovered = |world: &Self| world.is_healthy() && world.problems().is_empty();
-        self.run_until(|world| has_recovered(world) || world.has_outgrown_volumes())?;
-        if !has_recovered(self) {
+        self.run_with_room_until(|world| world.is_healthy() && world.problems().is_empty())?;
+        self.poll_until(|world| world.members().all(|(at, _)| world.has_no_garbage(at)))
+    }
+
+    /// Like `run_until`, with an operator who enlarges the volumes if a state has outgrown them.
+    pub(super) fn run_with_room_until(&mut self, is_over: impl Fn(&Self) -> bool) -> Result<(), Broken> {
+        self.run_until(|world| is_over(world) || world.has_outgrown_volumes())?;
+        if !is_over(self) {
             self.print(format_args!("the operator enlarges the volumes"));
             self.enlarge_volumes();
-            self.run_until(has_recovered)?;
         }
-        self.poll_until(|world| world.members().all(|(at, _)| world.has_no_garbage(at)))
+        self.run_until(is_over)
     }
 
     /// True if the health asks for room because a state has grown, and not because a case has crowded a volume. A new replica

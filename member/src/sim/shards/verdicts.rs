@@ -66,6 +66,11 @@ fn run(seed: u64, counts: &mut Counts) -> Result<(), Broken> {
         let homes = world.homes_of(0);
         let missed = (world.random(3) == 0).then(|| world.draw(&homes));
         world.check_digests_without(missed)?;
+        // Snapshots may have replaced each right state before any verdict. Nothing can prevent that.
+        let is_judged = world.cluster.root.table().row(0).is_some_and(|row| row.judged_at > 0);
+        if !is_judged && !world.has_right_state_on_disk()? {
+            return Ok(());
+        }
         for _ in 0..world.random(4) {
             let pause_max = world.draw(&[10 * MS, 300 * MS, 3 * SECOND]);
             let pause = world.random(pause_max);
