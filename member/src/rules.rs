@@ -372,6 +372,8 @@ pub(crate) enum Rule {
     LastSourceStays,
     /// A shard is not said to lack a source while its new leader has not heard the other replicas.
     MissingSourceMustLast,
+    /// A new replica that differs does not replace the last one that may be copied.
+    MoveKeepsLastSource,
     /// A choice is refused if a snapshot replaces the state of its replica while the call waits.
     ReplacedStateIsNotChosen,
     /// A recovery prefers a replica that does not differ.

@@ -68,7 +68,7 @@ fn run(seed: u64, counts: &mut Counts) -> Result<(), Broken> {
         world.check_digests_without(missed)?;
         // Snapshots may have replaced each right state before any verdict. Nothing can prevent that.
         let is_judged = world.cluster.root.table().row(0).is_some_and(|row| row.judged_at > 0);
-        if !is_judged && !world.has_right_state_on_disk()? {
+        if upheaval == Upheaval::Transfer && !is_judged && !world.has_right_state_on_disk()? {
             return Ok(());
         }
         for _ in 0..world.random(4) {
@@ -270,11 +270,12 @@ fn the_right_state_outlasts_any_verdict_and_choice() {
 }
 
 /// Each rule with a seed that notices it.
-const RULES: [(Rule, u64); 4] = [
+const RULES: [(Rule, u64); 5] = [
     (Rule::CopyIsNoWitness, 18),
-    (Rule::SourceSharesDoubt, 217),
+    (Rule::SourceSharesDoubt, 257),
     (Rule::DoubtedReplicaIsKept, 6),
     (Rule::ReplacedStateIsNotChosen, 3137),
+    (Rule::MoveKeepsLastSource, 8748),
 ];
 
 #[test]

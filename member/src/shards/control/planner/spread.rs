@@ -153,8 +153,8 @@ fn review_members(
     unheard.iter().any(|id| !table.absent.contains(id)).then_some(MoveObstacle::Silent)
 }
 
-/// The second step of a replica move: retires the old replica when the new one votes. If the move is stuck,
-/// retires the new one instead.
+/// The second step of a replica move: retires the old replica when the new one votes. If the move is stuck, or would leave only
+/// replicas that differ, retires the new one instead.
 fn advance_move(table: &mut Table, shard: u16, Situation { reports, silent, stalled, .. }: &Situation<'_>) {
     let row = &mut table.shards[usize::from(shard)];
     let Some(Joining { id, replaces, .. }) = row.joining else { return };
@@ -169,7 +169,12 @@ fn advance_move(table: &mut Table, shard: u16, Situation { reports, silent, stal
         || stalled.abandoned.contains(&shard)
         || reports.failure_of(shard, row.replicas[last]).is_some()
         || reports.of(home).is_some_and(has_lasting_trouble);
-    if leader.is_settled && leader.has_voter(id) && leader.is_ready(id) {
+    let has_arrived = leader.is_settled && leader.has_voter(id) && leader.is_ready(id);
+    let sources = Sources { shard, row, reports };
+    let takes_last_source = |old: &Placed| Some(old.id) == replaces && sources.must_keep(old.home);
+    if has_arrived && row.replicas.iter().any(takes_last_source) && Rule::MoveKeepsLastSource.holds() {
+        row.retire(|replica| replica.id == id);
+    } else if has_arrived {
         // The new replica takes the old one's rank for the leadership.
         if let Some(rank) = row.replicas.iter().position(|replica| Some(replica.id) == replaces) {
             row.replicas.swap(rank, last);
