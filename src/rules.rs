@@ -61,6 +61,8 @@ pub enum Rule {
     /// The core takes back a link that an engine leaves unread.
     UnreadLeaseIsRecalled,
 
+    /// A member that reads one of etcd's streams offers a link again.
+    StreamRetriesLink,
     /// A link is closed only when its peer has confirmed all messages, or after a bound.
     LinkClosesInOrder,
     /// The echoes of a stopping member confirm no message.

@@ -12,9 +12,9 @@
 
 pub(crate) mod intake;
 mod mail;
-pub(crate) mod peers;
+mod peers;
 #[cfg(feature = "tokio")]
-mod task;
+pub(crate) mod task;
 mod thread;
 mod yields;
 

@@ -19,6 +19,7 @@ use crate::config::Config;
 use crate::error::StartError;
 use crate::proto::stream::policy::ROUND_MAX;
 use crate::requests::LinkReader;
+use crate::runtime::clock;
 
 /// The events of one wait. Further ones come with the next.
 const EVENTS_MAX: usize = 64;
@@ -59,7 +60,7 @@ pub struct Inputs<T = ()> {
     intake: Intake<T>,
     links: Links,
     /// Makes the epoll return.
-    waker: Waker,
+    pub(crate) waker: Waker,
     /// When the thread last wrote its streams and read its links.
     round_began: Instant,
     /// The last call has returned `None` for its deadline.
@@ -91,11 +92,17 @@ impl<T: Send + 'static> Inputs<T> {
     /// # Errors
     /// If a setting is invalid, the address cannot be bound, or the system refuses a resource.
     pub fn start(config: Config) -> Result<(Peers, Self), StartError> {
+        Self::start_with(|| Intake::start(config))
+    }
+
+    pub(crate) fn start_with(
+        start: impl FnOnce() -> Result<Intake<T>, StartError>,
+    ) -> Result<(Peers, Self), StartError> {
         let (links, bell) = Links::new().map_err(StartError::System)?;
-        let intake = Intake::start(config)?;
+        let intake = start()?;
         let peers = intake.peers.clone();
         let waker = Waker::from(Arc::new(bell));
-        let now = Instant::now();
+        let now = clock::now();
         let yields = ThreadYields::new(now);
         Ok((peers, Self { intake, links, waker, round_began: now, has_timed_out: false, yields }))
     }
@@ -114,7 +121,7 @@ impl<T> Inputs<T> {
     /// a row while input waits.
     pub fn receive(&mut self, deadline: impl Into<Option<Instant>>) -> Option<Input<T>> {
         let deadline = deadline.into();
-        let mut now = Instant::now();
+        let mut now = clock::now();
         loop {
             let left = deadline.map_or(WAIT_MAX, |at| at.saturating_duration_since(now));
             if left.is_zero() && !mem::replace(&mut self.has_timed_out, true) {
@@ -133,7 +140,7 @@ impl<T> Inputs<T> {
             if self.yields.should_yield(now) {
                 self.yield_cpu();
             } else {
-                self.wait(left);
+                self.wait(self.begin_wait().then_some(left.min(WAIT_MAX)));
             }
             now = self.round_began;
         }
@@ -141,12 +148,12 @@ impl<T> Inputs<T> {
 
     /// Returns an input that has arrived, for an engine that collects a batch. It neither waits nor flushes.
     pub fn try_receive(&mut self) -> Option<Input<T>> {
-        self.next(Instant::now(), true)
+        self.next(clock::now(), true)
     }
 
     /// `is_thorough` is true if no wait follows, which would find what the sockets have.
     #[inline]
-    fn next(&mut self, now: Instant, is_thorough: bool) -> Option<Input<T>> {
+    pub(crate) fn next(&mut self, now: Instant, is_thorough: bool) -> Option<Input<T>> {
         let is_round_over = now.saturating_duration_since(self.round_began) >= ROUND_MAX;
         if is_round_over && self.intake.peers.has_unflushed() {
             self.intake.peers.flush();
@@ -166,24 +173,27 @@ impl<T> Inputs<T> {
     /// The input has drained: writes what was sent, and lets other threads run.
     fn yield_cpu(&mut self) {
         self.intake.peers.flush();
-        let began = Instant::now();
+        let began = clock::now();
         std::thread::yield_now();
         self.links.poll(Duration::ZERO);
-        self.round_began = Instant::now();
+        self.round_began = clock::now();
         self.yields.handle_yield(began, self.round_began);
     }
 
-    /// The input has drained: writes what was sent, and sleeps until there may be more.
-    fn wait(&mut self, timeout: Duration) {
+    /// The input has drained: writes what was sent. Returns true if the thread may sleep, and its mail then wakes it.
+    pub(crate) fn begin_wait(&self) -> bool {
         self.intake.peers.flush_and_leave_to(Flusher::Sender);
-        if self.links.readable.is_empty() && self.intake.begin_wait(&self.waker) {
-            self.links.poll(timeout.min(WAIT_MAX));
+        self.links.readable.is_empty() && self.intake.begin_wait(&self.waker)
+    }
+
+    /// Sleeps until there may be input, if `timeout` is not `None`, and notes which links have data.
+    pub(crate) fn wait(&mut self, timeout: Option<Duration>) {
+        self.links.poll(timeout.unwrap_or_default());
+        if timeout.is_some() {
             self.intake.end_wait();
-        } else {
-            self.links.poll(Duration::ZERO);
         }
         self.intake.peers.leave_to_engine();
-        self.round_began = Instant::now();
+        self.round_began = clock::now();
     }
 }
 

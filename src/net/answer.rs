@@ -11,6 +11,7 @@ use super::head::NoHead;
 use crate::event::DialError;
 use crate::proto::http::body::{BodyDecoder, BodyState, Marks};
 use crate::proto::http::head::{Framing, HeadError, HeadSearch, LinkAnswer, ResponseHead};
+use crate::runtime::clock;
 use crate::tls::TlsError;
 
 /// Bodies are short error texts, which arrive with the head or are not worth waiting for.
@@ -92,7 +93,7 @@ impl Answer {
     ) -> Body {
         // A response without a body must not shorten the connection's deadline.
         if framing != Framing::None {
-            guard.set_deadline(deadline.min(Instant::now() + BODY_TIMEOUT));
+            guard.set_deadline(deadline.min(clock::now() + BODY_TIMEOUT));
         }
         let mut text = Vec::new();
         let is_whole = matches!(self.read_body(conn, framing, bytes_max, &mut text).await, Ok(true));

@@ -4,7 +4,7 @@ mod polling;
 
 use std::cell::{Cell, RefCell};
 use std::io;
-use std::net::{IpAddr, Shutdown, SocketAddr, TcpStream};
+use std::net::{IpAddr, Shutdown, SocketAddr};
 use std::ops::Range;
 use std::os::fd::AsFd;
 use std::rc::Rc;
@@ -17,13 +17,13 @@ use self::polling::LastRead;
 use super::congestion::Congestion;
 use super::deadlines::Deadlines;
 use super::resolve::Resolver;
-use super::stream_socket::{StreamSocket, receive_now, send_now};
+use super::stream_socket::{StreamSocket, receive_now};
 use super::tls::{Credentials, Halves, Opener, Sealer};
 use super::{options, sys};
 use crate::buf::{Block, Chain, Pool};
 use crate::id::MemberId;
 use crate::runtime::core::Core;
-use crate::runtime::driver::{Descriptor, Stream};
+use crate::runtime::driver::{Descriptor, Socket, Stream};
 
 const LINGER_BYTES_MAX: usize = 64 << 10;
 
@@ -47,9 +47,8 @@ pub(crate) struct Network<'a> {
 }
 
 /// What other tasks may do with a connection: shut it down (rule N3), and inspect received data.
-#[derive(Default)]
 pub(crate) struct SocketHandle {
-    descriptor: Descriptor,
+    pub(crate) descriptor: Descriptor,
     is_shut_down: Cell<bool>,
     /// Decrypts what a TLS connection receives.
     opener: RefCell<Option<Box<Opener>>>,
@@ -77,7 +76,7 @@ impl SocketHandle {
     }
 
     fn end(&self, direction: Shutdown) {
-        let _ = self.descriptor.with(|socket| SockRef::from(&socket).shutdown(direction));
+        let _ = self.descriptor.with(|socket| socket.shutdown(direction));
     }
 
     pub(crate) fn is_shut_down(&self) -> bool {
@@ -91,7 +90,7 @@ impl SocketHandle {
 
     /// Undoes [`Conn::outlive_outage`] and [`Conn::wait_for_reader`].
     pub(crate) fn outlive_no_outage(&self, timeout: Duration) {
-        let _ = self.descriptor.with(|socket| options::set_user_timeout(socket, timeout));
+        let _ = self.descriptor.with(|socket| options::set_user_timeout(socket.descriptor, timeout));
     }
 
     pub(crate) fn tcp_info(&self) -> Option<sys::TcpInfo> {
@@ -128,7 +127,7 @@ pub(crate) struct Conn {
 
 impl Conn {
     /// `stream` must be connected and blocking, or operations of the ring would fail instead of waiting.
-    pub(crate) fn new(network: &Network<'_>, stream: TcpStream, remote: SocketAddr) -> io::Result<Self> {
+    pub(crate) fn new(network: &Network<'_>, stream: Socket, remote: SocketAddr) -> io::Result<Self> {
         let stream = Stream::new(stream)?;
         let socket = Rc::new(SocketHandle::new(&stream));
         Self::with_handle(network, stream, remote, socket)
@@ -155,8 +154,8 @@ impl Conn {
         &self.core.pool
     }
 
-    pub(crate) fn duplicate(&self) -> io::Result<TcpStream> {
-        self.stream.as_fd().try_clone_to_owned().map(TcpStream::from)
+    pub(crate) fn duplicate(&self) -> io::Result<Socket> {
+        self.stream.view().duplicate()
     }
 
     pub(crate) fn secure(&mut self, halves: Halves) {
@@ -266,11 +265,11 @@ impl Conn {
     pub(crate) fn send_byte(&mut self, byte: u8) {
         let byte = Chain::from(Bytes::copy_from_slice(&[byte]));
         let Some(sealer) = &mut self.sealer else {
-            let _ = send_now(&self.stream, &byte);
+            let _ = self.stream.view().send(&byte);
             return;
         };
         let mut sealed = Chain::default();
-        let sent = sealer.seal(&byte, &mut sealed).and_then(|()| send_now(&self.stream, &sealed));
+        let sent = sealer.seal(&byte, &mut sealed).and_then(|()| self.stream.view().send(&sealed));
         if !sent.is_ok_and(|count| count == sealed.len()) {
             self.socket.shutdown();
         }
@@ -282,7 +281,7 @@ impl Conn {
         if let Some(sealer) = &mut self.sealer {
             let mut sealed = Chain::default();
             sealer.close(&mut sealed);
-            let _ = send_now(&self.stream, &sealed);
+            let _ = self.stream.view().send(&sealed);
         }
         self.socket.shutdown_write();
         let mut received = Vec::new();

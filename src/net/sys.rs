@@ -5,6 +5,8 @@ use std::os::fd::{AsRawFd, BorrowedFd};
 use std::time::Duration;
 
 use crate::proto::connection::Retransmitting;
+use crate::runtime::driver::SocketView;
+use crate::runtime::driver::stand_in::SimulatedSocket;
 
 /// Limits the time between retransmissions. Returns false on kernels before 6.15, which do not support it.
 pub(super) fn set_retransmission_max(socket: BorrowedFd<'_>, time: Duration) -> bool {
@@ -23,15 +25,22 @@ pub(super) fn set_retransmission_max(socket: BorrowedFd<'_>, time: Duration) -> 
 pub(crate) struct TcpInfo(libc::tcp_info);
 
 impl TcpInfo {
-    pub(super) fn of(socket: BorrowedFd<'_>) -> Self {
+    pub(super) fn of(socket: SocketView<'_>) -> Self {
+        let descriptor = socket.descriptor.as_raw_fd();
         let mut bytes = size_of::<libc::tcp_info>() as libc::socklen_t;
         // SAFETY: `tcp_info` consists of integers, so zeros are a valid value. The kernel writes at most `bytes` bytes to it.
-        unsafe {
+        let mut info = unsafe {
             let mut info: libc::tcp_info = std::mem::zeroed();
             let value = (&raw mut info).cast();
-            libc::getsockopt(socket.as_raw_fd(), libc::IPPROTO_TCP, libc::TCP_INFO, value, &raw mut bytes);
-            Self(info)
+            libc::getsockopt(descriptor, libc::IPPROTO_TCP, libc::TCP_INFO, value, &raw mut bytes);
+            info
+        };
+        if let Some(simulated) = socket.stand_in.get().and_then(SimulatedSocket::retransmitting) {
+            info.tcpi_retransmits = 1;
+            info.tcpi_last_ack_recv = simulated.unacknowledged_for.as_millis() as u32;
+            info.tcpi_rtt = simulated.round_trip.as_micros() as u32;
         }
+        Self(info)
     }
 
     pub(crate) fn round_trip(&self) -> Duration {

@@ -2,12 +2,10 @@
 
 use std::io;
 use std::ops::Range;
-use std::rc::Rc;
 
 use super::writer::Writing;
 use crate::buf::Block;
-use crate::net::conn::{Conn, SocketHandle};
-use crate::net::stream_socket::ReceiveNow;
+use crate::net::conn::Conn;
 use crate::proto::codec::StreamKind;
 use crate::proto::http::body::BodyDecoder;
 use crate::proto::stream::Echo;
@@ -15,8 +13,8 @@ use crate::rules::Rule;
 use crate::shared::receive::Signals;
 
 /// A connection to be read.
-pub(super) struct Established<W = Conn> {
-    pub(super) conn: W,
+pub(super) struct Established {
+    pub(super) conn: Conn,
     /// Bytes received after the handshake.
     pub(super) rest: Vec<u8>,
     /// Counts the echoed heartbeats, if the other end wants echoes.
@@ -31,7 +29,23 @@ pub(super) enum Incoming {
     Link(u64, Writing),
 }
 
-impl<W: Wire> Established<W> {
+impl Established {
+    /// Reads into `range` of `block`; 0 bytes mean EOF.
+    pub(super) async fn read(
+        &mut self,
+        kind: StreamKind,
+        mut block: Block,
+        range: Range<usize>,
+    ) -> (io::Result<usize>, Block) {
+        // A drain may wait for those of other sockets, which the stream of heartbeats must not.
+        if kind == StreamKind::Msgapp
+            && let Some(read) = self.conn.drain(&mut block[range.clone()]).await
+        {
+            return (read, block);
+        }
+        self.conn.read_spinning(block, range).await
+    }
+
     /// True if this member has closed the connection. A link's writer has its own descriptor.
     pub(super) fn is_closed(&self) -> bool {
         let has_lost_writer = matches!(&self.incoming, Incoming::Link(_, writing) if !writing.is_current());
@@ -47,54 +61,5 @@ impl<W: Wire> Established<W> {
             (Incoming::Stream(_), Some(owed)) => self.conn.send_byte(owed),
             (Incoming::Stream(_), None) => {}
         }
-    }
-}
-
-/// A socket, or the simulator's stand-in for one.
-pub(super) trait Wire {
-    type Duplicate: ReceiveNow + 'static;
-
-    fn socket(&self) -> Rc<SocketHandle>;
-
-    fn duplicate(&self) -> io::Result<Self::Duplicate>;
-
-    fn send_byte(&mut self, byte: u8);
-
-    async fn read(
-        &mut self,
-        kind: StreamKind,
-        block: Block,
-        range: Range<usize>,
-    ) -> (io::Result<usize>, Block);
-}
-
-impl Wire for Conn {
-    type Duplicate = std::net::TcpStream;
-
-    fn socket(&self) -> Rc<SocketHandle> {
-        Self::socket(self)
-    }
-
-    fn duplicate(&self) -> io::Result<Self::Duplicate> {
-        Self::duplicate(self)
-    }
-
-    fn send_byte(&mut self, byte: u8) {
-        Self::send_byte(self, byte);
-    }
-
-    async fn read(
-        &mut self,
-        kind: StreamKind,
-        mut block: Block,
-        range: Range<usize>,
-    ) -> (io::Result<usize>, Block) {
-        // A drain may wait for those of other sockets, which the stream of heartbeats must not.
-        if kind == StreamKind::Msgapp
-            && let Some(read) = self.drain(&mut block[range.clone()]).await
-        {
-            return (read, block);
-        }
-        self.read_spinning(block, range).await
     }
 }

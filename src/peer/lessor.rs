@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::context::PeerContext;
-use super::established::{Established, Wire};
+use super::established::Established;
 use super::offers::Offers;
 use crate::net::conn::SocketHandle;
 use crate::proto::codec::StreamKind;
@@ -49,7 +49,7 @@ impl Lessor {
     /// Lets a thread of the application read a link. Returns the receiver when the core must take over, and `Err(None)` after a panic.
     pub(super) async fn lend(
         &self,
-        from: &mut Established<impl Wire>,
+        from: &mut Established,
         receiver: Receiver,
     ) -> Result<Receiver, Option<ReadError>> {
         let Ok(socket) = from.conn.duplicate() else {
@@ -72,7 +72,7 @@ impl Lessor {
     }
 
     /// Handles the thread's news until the lease has ended, or the link is closed.
-    async fn follow(&self, slot: &Slot, from: &mut Established<impl Wire>) -> End {
+    async fn follow(&self, slot: &Slot, from: &mut Established) -> End {
         loop {
             slot.signal.raised().await;
             let news = slot.take_news();
@@ -110,14 +110,14 @@ impl Lessor {
         }
     }
 
-    /// Every 100 ms. Returns true if the link is silent and must be closed. `peek` is that of [`Slot::tick`].
-    pub(super) fn tick(&self, now: Instant, peek: impl FnOnce(&SocketHandle) -> Option<usize>) -> bool {
+    /// Every 100 ms. Returns true if the link is silent and must be closed.
+    pub(super) fn tick(&self, now: Instant) -> bool {
         let Some((slot, socket)) = &*self.leased.borrow() else { return false };
         if socket.is_shut_down() {
             // The core does not wait for a runtime that ignores a closed link.
             slot.signal.raise();
             return false;
         }
-        slot.tick(now, || peek(socket)) == Watch::Silent
+        slot.tick(now, || socket.peek_now(&mut [0]).ok()) == Watch::Silent
     }
 }

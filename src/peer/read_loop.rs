@@ -1,4 +1,4 @@
-//! Reads one connection until it closes, and decides when to close it. The simulator runs this too.
+//! Reads one connection until it closes, and decides when to close it.
 
 use std::cell::{Cell, RefCell, RefMut};
 use std::convert::Infallible;
@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use super::context::PeerContext;
-use super::established::{Established, Incoming, Wire};
+use super::established::{Established, Incoming};
 use super::lessor::Lessor;
 use super::offers::Offers;
 use super::writer::Writer;
@@ -67,9 +67,9 @@ impl ReadLoop {
         f(&mut self.receiver().decoder)
     }
 
-    /// Every 100 ms. Returns true if the connection has timed out, and must be shut down. `peek` is that of [`Lessor::tick`].
-    pub(super) fn tick(&self, now: Instant, peek: impl FnOnce(&SocketHandle) -> Option<usize>) -> bool {
-        let mut error = self.lessor.tick(now, peek).then_some(ReadError::Silent);
+    /// Every 100 ms. Returns true if the connection has timed out, and must be shut down.
+    pub(super) fn tick(&self, now: Instant) -> bool {
+        let mut error = self.lessor.tick(now).then_some(ReadError::Silent);
         if let Some(receiver) = &mut *self.receiver.borrow_mut() {
             receiver.publish_counts();
             error = receiver.decoder.handle_timeout(now).err().or(error);
@@ -113,11 +113,7 @@ impl ReadLoop {
 
     /// Reads a connection until it closes, and then calls `let_go`. Returns `None` after a panic of the application, which closes
     /// only this connection.
-    pub(super) async fn read(
-        &self,
-        mut from: Established<impl Wire>,
-        let_go: impl FnOnce(),
-    ) -> Option<ReadError> {
+    pub(super) async fn read(&self, mut from: Established, let_go: impl FnOnce()) -> Option<ReadError> {
         let peer = &self.peer;
         let (body, link) = match &from.incoming {
             Incoming::Stream(body) => (Some(body.clone()), None),
@@ -156,7 +152,7 @@ impl ReadLoop {
 
     async fn read_loop(
         &self,
-        from: &mut Established<impl Wire>,
+        from: &mut Established,
         is_link: bool,
     ) -> Result<Infallible, Option<ReadError>> {
         let may_lend = is_link && self.peer.transport.shared.config.link_runtime.is_some();
@@ -187,7 +183,7 @@ impl ReadLoop {
             }
             let (block, range) = self.with_decoder(StreamReader::lend);
             let room = range.len();
-            let (read, block) = from.conn.read(self.kind, block, range).await;
+            let (read, block) = from.read(self.kind, block, range).await;
             let now = self.peer.transport.core.now();
             let count = read.map_err(|error| ReadError::Connection(error.kind()))?;
             self.with_decoder(|decoder| decoder.begin_read(now, block, count))?;
@@ -196,7 +192,7 @@ impl ReadLoop {
     }
 
     /// Decodes and delivers the received bytes, until the application leaves a message.
-    fn decode(&self, from: &mut Established<impl Wire>) -> Result<Step, ReadError> {
+    fn decode(&self, from: &mut Established) -> Result<Step, ReadError> {
         let context = &self.peer.transport;
         // All streams of a transport share one batch on a core: it is empty again before another task runs.
         let shared_batch = &context.batches[self.kind as usize];
@@ -209,7 +205,7 @@ impl ReadLoop {
 
     /// Stops reading while the waiting lists hold the stream. No read is in flight meanwhile, so that a stop or a pause can end the
     /// wait at any time. The error stands for a panic of the application.
-    async fn wait_for_application(&self, from: &Established<impl Wire>) -> Result<(), Option<ReadError>> {
+    async fn wait_for_application(&self, from: &Established) -> Result<(), Option<ReadError>> {
         if !self.offers.holds(self.kind) {
             return Ok(());
         }
@@ -225,7 +221,7 @@ impl ReadLoop {
     }
 
     /// Does not read while another connection has the memory for large frames. Returns the result of the next decoding.
-    async fn wait_for_room(&self, from: &mut Established<impl Wire>) -> Result<Step, ReadError> {
+    async fn wait_for_room(&self, from: &mut Established) -> Result<Step, ReadError> {
         let peer = &self.peer;
         let core = &peer.transport.core;
         self.with_decoder(|decoder| decoder.hold(core.now()));
@@ -241,12 +237,12 @@ impl ReadLoop {
 }
 
 /// The recipient of a connection that its core reads.
-struct OnCore<'a, W> {
+struct OnCore<'a> {
     offers: &'a Rc<Offers>,
-    from: &'a mut Established<W>,
+    from: &'a mut Established,
 }
 
-impl<W: Wire> Recipient for OnCore<'_, W> {
+impl Recipient for OnCore<'_> {
     fn take_signals(&mut self, signals: Signals) {
         self.from.take_signals(signals);
     }

@@ -1,7 +1,6 @@
 //! Starts the thread of a core.
 
 use std::io;
-use std::net::TcpStream;
 use std::os::fd::OwnedFd;
 use std::rc::Rc;
 use std::sync::{Arc, mpsc};
@@ -57,7 +56,7 @@ fn listen(core: &Rc<Core>) -> io::Result<[Task; 2]> {
 }
 
 fn poll(core: &Rc<Core>, descriptor: OwnedFd, clear: fn(&Core)) -> io::Result<Task> {
-    let (core, poll) = (Rc::clone(core), Stream::new(TcpStream::from(descriptor))?);
+    let (core, poll) = (Rc::clone(core), Stream::new(descriptor.into())?);
     Ok(driver::spawn(async move {
         while !core.has_ended.get() {
             // After this the next turn checks the mailbox.

@@ -7,6 +7,7 @@ use std::time::Instant;
 use super::endpoint::Endpoint;
 use crate::event::Event;
 use crate::id::MemberId;
+use crate::runtime::clock;
 use crate::shared::peer::PeerShared;
 use crate::shared::stream::StreamSender;
 use crate::tls::TlsError;
@@ -20,7 +21,7 @@ pub(super) enum Abandoned {
 
 impl Endpoint {
     pub(super) fn postpone(&self, abandoned: Abandoned) {
-        let oldest = self.abandoned.borrow_mut().push(abandoned, Instant::now());
+        let oldest = self.abandoned.borrow_mut().push(abandoned, clock::now());
         oldest.into_iter().for_each(|oldest| self.report_unless_connected(oldest));
     }
 

@@ -1,8 +1,8 @@
 //! Accepts connections.
 
 use std::io;
-use std::net::{SocketAddr, TcpStream};
-use std::os::fd::{AsFd, OwnedFd};
+use std::net::SocketAddr;
+use std::os::fd::AsFd;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::error::Advised;
 use crate::event::Event;
 use crate::net::conn::SocketHandle;
 use crate::net::listener::{Listener, UNIX_REMOTE};
-use crate::runtime::driver::Stream;
+use crate::runtime::driver::{Socket, Stream};
 
 /// The most connections that are accepted in one turn, so that other tasks of the core can run.
 const ACCEPTS_A_TURN_MAX: usize = 32;
@@ -39,7 +39,7 @@ async fn run(endpoint: &Rc<Endpoint>, listener: Listener) -> io::Result<()> {
     // Dropped at the end, which removes the file of a unix socket.
     let Listener { socket, is_secure, file: _file } = listener;
     socket.set_nonblocking(true)?;
-    let socket = Stream::new(TcpStream::from(OwnedFd::from(socket)))?;
+    let socket = Stream::new(socket.into())?;
     // A stop shuts the listener down.
     endpoint.listeners.borrow_mut().push(SocketHandle::new(&socket));
     // A reserve descriptor. When descriptors run out it is closed, to accept and close the connection that
@@ -73,7 +73,7 @@ async fn run(endpoint: &Rc<Endpoint>, listener: Listener) -> io::Result<()> {
 }
 
 /// Accepts one connection. Clients of a unix socket have no address and get [`UNIX_REMOTE`].
-fn accept(listener: &Stream) -> io::Result<(TcpStream, SocketAddr)> {
+fn accept(listener: &Stream) -> io::Result<(Socket, SocketAddr)> {
     let (socket, address) = SockRef::from(listener).accept()?;
     Ok((socket.into(), address.as_socket().unwrap_or(UNIX_REMOTE)))
 }

@@ -1,7 +1,6 @@
 //! Our requests to one member that have no response yet.
 
 use std::collections::HashMap;
-use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -10,6 +9,7 @@ use bytes::Bytes;
 use crate::proto::codec::StreamKind;
 use crate::requests::{RequestError, Response, ResponseCompletion};
 use crate::runtime::clock;
+use crate::runtime::driver::stand_in::random;
 use crate::sync::Mutex;
 
 /// Limit on the pending requests of one kind to one member, and on that member's requests that await our
@@ -28,7 +28,7 @@ struct Waiting {
 impl Default for Waiting {
     /// Starts at a random number: a late response to a predecessor's request must not match a new request.
     fn default() -> Self {
-        Self { next: RandomState::new().hash_one(()), requests: HashMap::new() }
+        Self { next: random(), requests: HashMap::new() }
     }
 }
 
@@ -54,12 +54,6 @@ impl Pending {
         let deadline = clock::now().checked_add(timeout);
         waiting.requests.insert(number, Request { kind, deadline, slot: Arc::clone(&slot) });
         Ok((number, Response::new(slot)))
-    }
-
-    /// Numbers the requests from a random number of the simulator, so that its run can be repeated.
-    #[cfg(feature = "test-support")]
-    pub(crate) fn number_from(&self, first: u64) {
-        self.0.lock().next = first;
     }
 
     /// Completes one request; later responses to it are ignored.

@@ -5,13 +5,13 @@ use std::cell::RefCell;
 use bytes::Bytes;
 use raftring::raftpb::Message;
 use raftring::{
-    Engine, Event, MemberId, Observer, Origin, PeerRequests, Priority, Raft, Responder, SnapshotStatus,
+    Engine, Event, MemberId, Observer, Origin, PeerRequests, Priority, Raft, Responder, SnapshotStatus, Via,
 };
 
 use crate::chance::count;
-use crate::host::index_of;
 use crate::ledger::{Awaited, ledger};
 use crate::load::{Topic, of_body};
+use crate::node::index_of;
 
 /// Says whether this member takes its next message of this topic.
 type Appetite = Box<dyn FnMut(usize, Topic) -> bool>;
@@ -36,6 +36,11 @@ pub(crate) struct Application {
 
 impl Application {
     fn take(self, from: MemberId, topic: Topic, message: &Message) -> bool {
+        if index_of(from).is_none() {
+            // A flipped bit has changed the sender of a POST.
+            count("garbled messages", 1);
+            return true;
+        }
         let takes = takes(self.member, topic);
         if takes {
             ledger(|ledger| ledger.deliver(self.pair_from(from), Some(topic), message));
@@ -62,6 +67,7 @@ impl Application {
 impl Raft for Application {
     fn process(&self, origin: Origin, messages: &mut Vec<Message>) {
         let taken = self.take_front(origin, messages);
+        count("delivered POSTs", if origin.via == Via::Pipeline { taken } else { 0 });
         messages.drain(..taken);
     }
 
@@ -108,8 +114,13 @@ impl Observer for Application {
             Event::Dropped { peer, messages, reason, .. } => {
                 ledger.drops.push((self.pair_to(peer), reason, messages))
             }
-            Event::Rejected { peer, messages, reason, .. } => {
+            Event::Rejected { peer, messages, reason, .. } if index_of(peer).is_some() => {
                 ledger.rejections.push((self.pair_from(peer), reason, messages))
+            }
+            Event::StreamUp { peer, kind, .. }
+            | Event::ReaderDown { peer, kind, .. }
+            | Event::DialFailed { peer, kind, .. } => {
+                ledger.stream_events.push(((peer, kind), event.clone()))
             }
             Event::Panicked { .. } => ledger.has_panicked = true,
             _ => {}

@@ -1,17 +1,20 @@
 //! An engine that reads its links itself. It handles one input in each step, so its core can run between any two.
 
 use std::cell::{Cell, RefCell};
+use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use raftring::simulation::{Inputs, now};
-use raftring::{Engine as _, Input, InputSender, PeerRequests, Peers, Priority, SendError};
+use raftring::simulation::now;
+use raftring::{Config, Cores, Engine as _, Input, InputSender, PeerRequests, Peers, Priority, SendError};
 
 use crate::application::{Application, takes};
 use crate::chance::{count, ms, note, us};
-use crate::host::{IDS, index_of};
 use crate::ledger::{Awaited, ledger};
 use crate::load::{Topic, of_body};
+use crate::node::{IDS, index_of};
+use crate::plan::Face;
+use crate::waits::Waits;
 use crate::world::World;
 
 /// The messages of an engine that blocks leave within this time, and the delay of its core.
@@ -28,30 +31,28 @@ type Job = Box<dyn FnOnce(&World) + Send>;
 
 pub(crate) struct Engine {
     member: usize,
-    inputs: RefCell<Inputs<Job>>,
+    pub(crate) waits: RefCell<Waits<Job>>,
     sender: InputSender<Job>,
     pub(crate) peers: Peers,
     /// The time of the next step. It is `None` while the engine waits for input.
     due: Cell<Option<Instant>>,
-    is_waiting: Cell<bool>,
+    /// A socket has had an event since the last wait, which ends the next one.
+    has_event: Cell<bool>,
     sent_at: Cell<Instant>,
 }
 
 impl Engine {
-    pub(crate) fn new(member: usize, inputs: Inputs<Job>) -> Self {
+    pub(crate) fn start(member: usize, config: Config, cores: &Cores, face: Face) -> Self {
+        let (peers, sender, waits) = Waits::start(config, cores, face);
         Self {
             member,
-            sender: inputs.sender(),
-            peers: inputs.peers(),
-            inputs: RefCell::new(inputs),
+            sender,
+            peers,
+            waits: RefCell::new(waits),
             due: Cell::new(Some(now())),
-            is_waiting: Cell::new(false),
+            has_event: Cell::new(false),
             sent_at: Cell::new(now()),
         }
-    }
-
-    pub(crate) fn leases(&self) -> usize {
-        self.inputs.borrow().leases()
     }
 
     pub(crate) fn post(&self, job: impl FnOnce(&World) + Send + 'static) {
@@ -71,41 +72,38 @@ impl Engine {
 
     /// A socket may have become readable.
     pub(crate) fn wake(&self) {
-        if self.due.get().is_none() {
-            self.due.set(Some(now() + STEP_TIME));
-        }
+        self.has_event.set(true);
     }
 
     pub(crate) fn due(&self) -> Option<Instant> {
-        let inputs = self.inputs.borrow();
-        if inputs.is_woken() || inputs.is_flusher_woken() {
-            self.wake();
+        let waits = self.waits.borrow();
+        if self.due.get().is_none()
+            && (self.has_event.take() || waits.woken.is_set() || waits.has_other_tasks())
+        {
+            self.due.set(Some(now() + STEP_TIME));
         }
         self.due.get()
     }
 
     /// The engine blocks while it has no appetite for bulk messages.
     pub(crate) fn step(&self, world: &World) {
-        if self.is_waiting.take() {
-            self.inputs.borrow().end_wait();
-        }
+        let mut waits = self.waits.borrow_mut();
         if !takes(self.member, Topic::Bytes(Priority::Bulk)) {
+            waits.cancel();
             return self.block(world);
         }
-        self.due.set(Some(now() + STEP_TIME));
-        if let Some(input) = self.try_receive() {
-            if matches!(input, Input::Stopped) {
-                self.due.set(Some(now() + BLOCK_TIME));
-            }
-            return self.handle(input, Some(world));
+        if world.plan.strikes(world.plan.cancel) {
+            count("cancelled waits", 1);
+            waits.cancel();
         }
-        let inputs = self.inputs.borrow();
-        self.is_waiting.set(true);
-        if inputs.begin_wait() {
+        let Poll::Ready(input) = waits.poll() else {
             self.due.set(None);
-            inputs.yield_now();
-            world.check_core_is_woken(self.member);
-        }
+            waits.run_other_tasks();
+            return world.check_core_is_woken(self.member);
+        };
+        drop(waits);
+        self.due.set(Some(now() + if matches!(input, Input::Stopped) { BLOCK_TIME } else { STEP_TIME }));
+        self.handle(input, Some(world));
     }
 
     /// The engine has not flushed, and blocks its whole runtime.
@@ -117,25 +115,18 @@ impl Engine {
         }
     }
 
-    fn try_receive(&self) -> Option<Input<Job>> {
-        let before = self.leases();
-        let input = self.inputs.borrow_mut().try_receive();
-        count("leases that an engine has got", self.leases().saturating_sub(before));
-        count("leases that have ended", before.saturating_sub(self.leases()));
-        input
-    }
-
     /// Takes the input that is left after the transport has stopped.
     pub(crate) fn finish(&self) {
         loop {
-            match self.try_receive().expect("a stopped transport always has input") {
+            let input = self.waits.borrow_mut().try_receive();
+            match input.expect("a stopped transport always has input") {
                 Input::Stopped => return,
                 input => self.handle(input, None),
             }
         }
     }
 
-    fn handle(&self, input: Input<Job>, world: Option<&World>) {
+    pub(crate) fn handle(&self, input: Input<Job>, world: Option<&World>) {
         let application = Application { member: self.member, group: None };
         let pair_to = |peer| [self.member, index_of(peer).expect("it is a member")];
         match input {

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::ops::Range;
 
 use raftring::raftpb::{Message, MessageType};
-use raftring::{DropReason, Priority, RejectReason};
+use raftring::{DropReason, Event, MemberId, Priority, RejectReason, StreamKind};
 
-use crate::chance::count;
+use crate::chance::{count, tally};
 use crate::load::{Log, PRIORITIES, Topic, is_same, make, number_of};
 use crate::wire::{End, network};
 
@@ -36,6 +36,8 @@ pub(crate) struct Ledger {
     /// The events that engines were promised, and have not got yet.
     pub(crate) awaited: HashSet<(Pair, Priority, Awaited)>,
     logs: HashMap<(Pair, Topic), Log>,
+    /// The events of the current turn that concern a stream's connections.
+    pub(crate) stream_events: Vec<((MemberId, StreamKind), Event)>,
     /// A core has caught a panic, which may be a failed check.
     pub(crate) has_panicked: bool,
 }
@@ -60,6 +62,13 @@ pub(crate) struct Run {
     /// How many of them a stream has accepted, and for which connection. They have none if they wait for the first link.
     accepted: usize,
     end: Option<End>,
+}
+
+impl Run {
+    /// True if no stream has taken these messages. They may then go by POST, in any order.
+    fn may_be_posted(&self) -> bool {
+        matches!(self.topic, Topic::Raft(_)) && self.accepted == 0
+    }
 }
 
 impl Ledger {
@@ -115,12 +124,7 @@ impl Ledger {
                 && is_same(&sent.message, message)
         };
         let Some(sent) = self.messages.get_mut(number).filter(is_it) else {
-            let has_corrupt = network(|network| {
-                network
-                    .connections
-                    .iter()
-                    .any(|it| it.is_corrupt && pair.iter().all(|member| it.members.contains(member)))
-            });
+            let has_corrupt = network(|network| network.has_corrupt(pair));
             assert!(has_corrupt, "{pair:?}: this was not sent: {message:?}");
             return count("garbled messages", 1);
         };
@@ -184,7 +188,7 @@ impl Ledger {
     fn check_order(&self) {
         let post_fallback = network(|network| network.plan.post_fallback);
         let mut latest = HashMap::new();
-        for number in &self.deliveries {
+        for number in self.deliveries.iter().filter(|number| !self.run_of(**number).may_be_posted()) {
             let Run { pair, topic, end, .. } = *self.run_of(*number);
             let changes_streams = topic == Topic::Raft(MessageType::MsgAppResp)
                 || topic == Topic::Raft(MessageType::MsgApp) && post_fallback;
@@ -221,8 +225,14 @@ impl Ledger {
     fn check_losses(&self, pair: Pair) {
         let mut by_end: BTreeMap<End, Vec<&Run>> = BTreeMap::new();
         let mut refused = 0;
+        // The response to a POST says that it has arrived, even if it is garbled, or an injected fault holds it back.
+        let may_lose_posts = network(|network| network.plan.post_fallback)
+            && (network(|network| network.has_corrupt(pair)) || tally().contains_key("injected delays"));
         for run in self.runs.iter().filter(|run| run.pair == pair) {
-            if !matches!(run.topic, Topic::Request(_)) {
+            if run.may_be_posted() {
+                let missing = run.numbers.len() - self.count_delivered(run.numbers.clone());
+                refused += if may_lose_posts { 0 } else { missing };
+            } else if !matches!(run.topic, Topic::Request(_)) {
                 refused += run.numbers.len() - run.accepted;
             }
             if let Some(end) = run.end.filter(|end| !end.with(|connection| connection.is_corrupt)) {

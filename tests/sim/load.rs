@@ -8,7 +8,7 @@ use raftring::raftpb::{Entry, Message, MessageType};
 use raftring::{MemberId, Priority, StreamKind};
 
 use crate::chance::{chance, one_of, random};
-use crate::host::IDS;
+use crate::node::IDS;
 
 pub(crate) const GROUPS: [u64; 3] = [1, 2, 3];
 

@@ -1,16 +1,15 @@
 //! Transports that communicate over a faulty network in simulated time, reproducible from a seed.
 //!
-//! Each member is a real transport with a real core (`src/simulation/`): admission, queues, the write policy, the codecs, the
-//! waiting lists and the reports of losses are the product's. The simulator replaces threads, clocks and sockets, and it dials with
-//! the state machines of `proto`. POSTs always fail.
+//! Each member is a real transport with a real core, which dials, serves, posts and stops with the product's code. The simulator
+//! takes the place of the kernel: threads, clocks and sockets.
 //!
 //! | file | contents |
 //! |---|---|
 //! | `chance`, `plan` | the random numbers of a run, and the settings that they decide |
-//! | `wire` | connections and their faults |
-//! | `host`, `stream`, `node` | the handshakes of one member |
+//! | `socket`, `wire`, `proxy` | system calls, connections, and their faults |
+//! | `node`, `watch` | one member, and the checks of its connections |
 //! | `load`, `application` | the messages, and who takes them |
-//! | `engine` | an engine that reads its links itself |
+//! | `engine`, `waits` | an engine that reads its links itself, on a thread or as a task |
 //! | `ledger` | what became of each message, and the checks of the delivery contract |
 //! | `world` | the members, and the order of their turns |
 //! | `run` | a random run, and the checks of its recovery |
@@ -21,14 +20,16 @@
 mod application;
 mod chance;
 mod engine;
-mod host;
 mod ledger;
 mod load;
 mod node;
 mod plan;
+mod proxy;
 mod run;
 mod scenarios;
-mod stream;
+mod socket;
+mod waits;
+mod watch;
 mod wire;
 mod world;
 
@@ -42,12 +43,12 @@ use self::plan::Plan;
 
 /// What must have happened in the seeds of the long test.
 const COVERED: &str = "reset, closed by a middlebox, half open, paused, flipped bit, short reads and writes, restarts, bursts, \
-    refused connects, refused requests, dial timeouts, idle dials, requests with HTTP/1.0, streams, links, declined links, \
-    failed hellos, links by a retry, superseded links, replaced connections, orderly ends, broken connections, silences, \
+    refused connects, refused requests, dial timeouts, turns in a long outage, requests with HTTP/1.0, streams, links, declined links, \
+    failed hellos, superseded links, replaced streams, replaced links, orderly ends, broken connections, silences, \
     slow frames, broken frames, garbled messages, delivered to Raft, delivered to groups, delivered to engines, delivered requests, \
     failed requests, offers that were left, dropped by full queues, dropped with their connection, merged heartbeats, \
     dropped by full waiting lists, reported gaps, reports of unreachable peers, injected delays, \
-    leases that an engine has got, leases that have ended, closed leases, \
+    reads of engines, cancelled waits, delivered POSTs, closed leases, \
     steps of a blocked engine, inputs of room, inputs of losses, confirmed stops, unconfirmed stops, dead links";
 
 /// The seeds that the environment selects, or else the first `count`.
@@ -60,12 +61,10 @@ fn seeds(count: u64) -> Range<u64> {
 }
 
 /// Returns `None` if the run fails. It has a new thread, because the transport and the simulator keep state there.
-fn run_seed(seed: u64, adjust: fn(&mut Plan)) -> Option<Tally> {
+fn run_seed(seed: u64) -> Option<Tally> {
     let run = move || {
         chance::seed(seed);
-        let mut plan = Plan::draw();
-        adjust(&mut plan);
-        run::run(plan);
+        run::run(Plan::draw());
         chance::tally()
     };
     thread::Builder::new().name(format!("seed {seed}")).spawn(run).expect("a thread starts").join().ok()
@@ -80,7 +79,7 @@ fn run_seeds(seeds: Range<u64>) -> Tally {
         for _ in 0..thread::available_parallelism().map_or(1, usize::from) {
             scope.spawn(|| {
                 while let Some(seed) = next_seed() {
-                    let outcome = run_seed(seed, |_| ());
+                    let outcome = run_seed(seed);
                     outcomes.lock().expect("no panic").insert(seed, outcome);
                 }
             });
@@ -115,11 +114,6 @@ fn members_meet_and_survive_every_kind_of_fault() {
 #[test]
 fn the_same_seed_is_the_same_run() {
     for seed in seeds(5) {
-        assert_eq!(run_seed(seed, |_| ()), run_seed(seed, |_| ()), "seed {seed}");
+        assert_eq!(run_seed(seed), run_seed(seed), "seed {seed}");
     }
-}
-
-#[test]
-fn members_that_never_retry_a_link_are_noticed() {
-    assert!((0..100).any(|seed| run_seed(seed, |plan| plan.keeps_streams = [true; 3]).is_none()));
 }

@@ -1,54 +1,61 @@
-//! One process: its transport, its groups, and its listener.
+//! One process: its transport and its groups.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::rc::Rc;
+use std::mem::take;
 use std::sync::Arc;
+use std::task::Waker;
 use std::time::{Duration, Instant};
 
-use raftring::proto::handshake::{Accepted, Identity, Membership, accept, write_refused};
-use raftring::proto::http::head::{HeadSearch, RequestHead};
-use raftring::proto::peer_url::PeerUrls;
-use raftring::proto::picker::Picker;
-use raftring::proto::version::Versions;
-use raftring::simulation::{Inputs, Member};
-use raftring::{ClusterId, Compression, Config, Group, MemberId, StopHandle, StreamKind, Transport};
+use raftring::simulation::Member;
+use raftring::{ClusterId, Compression, Config, Event, Group, MemberId, Rule, StreamKind, Transport};
 
 use crate::application::Application;
 use crate::chance::{elapsed, ms, random};
 use crate::engine::Engine;
-use crate::host::{Handshake, Host, IDS, index_of};
+use crate::ledger::ledger;
 use crate::load::{GROUPS, replica};
 use crate::plan::Plan;
-use crate::stream::{DATE_UNIX_S, DEAD_PORT, Stream};
+use crate::socket::{DEAD_PORT, KERNEL, RUNNING, Socket, address};
+use crate::watch::Watch;
 use crate::wire::{End, network};
 
 const CLUSTER: ClusterId = ClusterId(0xc1);
 
-/// How long a server waits for a request.
-const HEAD_TIMEOUT: Duration = ms(5_000);
+/// No flipped bit turns one of these into another.
+pub(crate) const IDS: [MemberId; 3] = [MemberId(0x11), MemberId(0x22), MemberId(0x44)];
+
+pub(crate) fn index_of(id: MemberId) -> Option<usize> {
+    IDS.iter().position(|other| *other == id)
+}
 
 pub(crate) const FRAME_BYTES_MAX: usize = 72 << 20;
 
 pub(crate) struct Node {
-    pub(crate) host: Rc<Host>,
+    pub(crate) index: usize,
+    plan: Plan,
+    pub(crate) member: Member,
     pub(crate) engine: Option<Engine>,
     /// By peer and kind.
-    pub(crate) streams: BTreeMap<(usize, StreamKind), Rc<Stream>>,
+    pub(crate) streams: BTreeMap<(usize, StreamKind), RefCell<Watch>>,
     pub(crate) groups: Vec<Group>,
-    /// The time from which each peer's dials are accepted.
-    known_at: [Duration; 3],
+    /// The peers that are still to be added, and when.
+    late_peers: RefCell<Vec<(usize, Duration)>>,
     /// The time of the core's next turn.
     pub(crate) due: Cell<Option<Instant>>,
 }
 
 fn urls(member: usize) -> [String; 2] {
-    [2380, DEAD_PORT].map(|port| format!("http://10.0.0.{member}:{port}"))
+    [2380, DEAD_PORT].map(|port| format!("http://{}", address(member, port)))
 }
 
 fn start_member(index: usize, plan: &Plan) -> (Member, Option<Engine>) {
     let application = Application { member: index, group: None };
     let mut config = Config::new(IDS[index], CLUSTER);
+    config.peer_urls = urls(index).into();
+    config.links = !plan.lacks_links[index];
+    // The response to a probe has the time of day, which no seed repeats.
+    config.probe_interval = None;
     config.dialect = plan.dialect;
     config.post_fallback = plan.post_fallback;
     config.lane_messages_max = plan.queue_messages_max.unwrap_or(config.lane_messages_max);
@@ -58,10 +65,9 @@ fn start_member(index: usize, plan: &Plan) -> (Member, Option<Engine>) {
     }
     config.observer = Arc::new(application);
     let mut engine = None;
-    let member = Member::start(plan.queued_bytes_max, |cores| {
+    let member = Member::start(KERNEL, plan.queued_bytes_max, |cores| {
         if let Some(face) = plan.faces[index] {
-            let inputs = Inputs::start(config, cores, face);
-            return engine.insert(Engine::new(index, inputs)).peers.transport().clone();
+            return engine.insert(Engine::start(index, config, cores, face)).peers.transport().clone();
         }
         config.requests = Some(Arc::new(application));
         let started = if plan.has_engines {
@@ -75,48 +81,74 @@ fn start_member(index: usize, plan: &Plan) -> (Member, Option<Engine>) {
 }
 
 impl Node {
-    pub(crate) fn start(index: usize, plan: Plan) -> Rc<Self> {
-        let peer_urls = PeerUrls::parse(urls(index)).ok();
-        let identity = Identity {
-            member: IDS[index],
-            cluster: CLUSTER,
-            versions: Versions::default(),
-            peer_urls,
-            echoes: true,
-        };
+    pub(crate) fn start(index: usize, plan: Plan) -> Self {
         let (member, engine) = start_member(index, &plan);
-        let host = Rc::new(Host { index, plan, member, identity, is_stopping: Cell::new(false) });
         let open = |id| {
             let application = Arc::new(Application { member: index, group: Some(id) });
-            host.member.transport.open_group(id, replica(index), application).expect("it is new")
+            member.transport.open_group(id, replica(index), application).expect("it is new")
         };
         let groups = Vec::from(GROUPS.map(open));
-        let mut streams = BTreeMap::new();
-        for to in (0..plan.members()).filter(|to| *to != index) {
-            let peer = host.member.add_peer(IDS[to], &urls(to), random(0..u64::MAX));
-            let picker =
-                Rc::new(RefCell::new(Picker::new(PeerUrls::parse(urls(to)).expect("they are valid"))));
-            for kind in StreamKind::ALL {
-                streams.insert((to, kind), Stream::start(&host, to, kind, &peer, &picker));
-            }
-            for group in &groups {
-                group.add_replica(replica(to), IDS[to]);
-            }
-        }
-        let known_at =
-            [(); 3].map(|()| if plan.strikes(plan.late_peer) { random(ms(0)..plan.calm_at) } else { ms(0) });
-        let node = Rc::new(Self { host, engine, streams, groups, known_at, due: Cell::new(None) });
-        node.host.member.spawn(Rc::clone(&node).listen());
+        let peers = (0..plan.members()).filter(|to| *to != index);
+        let streams =
+            peers.clone().flat_map(|to| StreamKind::ALL.map(|kind| ((to, kind), RefCell::default())));
+        let added_at = || if plan.strikes(plan.late_peer) { random(ms(0)..plan.calm_at) } else { ms(0) };
+        let late_peers = RefCell::new(peers.map(|to| (to, added_at())).collect());
+        let streams = streams.collect();
+        let node = Self { index, plan, member, engine, streams, groups, late_peers, due: Cell::new(None) };
+        node.add_due_peers();
         node
     }
 
+    pub(crate) fn add_due_peers(&self) {
+        for (to, _) in self.late_peers.borrow_mut().extract_if(.., |(_, at)| *at <= elapsed()) {
+            self.transport().add_peer(IDS[to], urls(to)).expect("the peer is valid");
+            for group in &self.groups {
+                group.add_replica(replica(to), IDS[to]);
+            }
+        }
+    }
+
+    pub(crate) fn has_peer(&self, to: usize) -> bool {
+        self.transport().core_of(IDS[to]).is_some()
+    }
+
+    /// Runs a turn of the core, with `task` as a task of the application, and checks what has become of the connections.
+    pub(crate) fn turn(&self, task: impl FnOnce()) {
+        let outer = RUNNING.replace(Some(self.index));
+        let keeps_streams = self.plan.keeps_streams[self.index];
+        if keeps_streams {
+            Rule::switch_off(Some(Rule::StreamRetriesLink));
+        }
+        network(|network| take(&mut network.waiting[self.index])).into_iter().for_each(Waker::wake);
+        self.member.turn(|| {
+            for end in network(|network| take(&mut network.backlogs[self.index])) {
+                self.member.accept(Arc::new(Socket(end)), address(end.other().member(), 50_000));
+            }
+            task();
+        });
+        if keeps_streams {
+            Rule::switch_off(None);
+        }
+        RUNNING.set(outer);
+
+        let events = ledger(|ledger| take(&mut ledger.stream_events));
+        for (&(to, kind), watch) in &self.streams {
+            let of_stream = events.iter().filter(|(stream, _)| *stream == (IDS[to], kind));
+            let events: Vec<&Event> = of_stream.map(|(_, event)| event).collect();
+            match self.member.stream(IDS[to], kind) {
+                Some(state) => watch.borrow_mut().update([self.index, to], state, &events),
+                None => drop(watch.take()),
+            }
+        }
+    }
+
     pub(crate) fn transport(&self) -> &Transport {
-        &self.host.member.transport
+        &self.member.transport
     }
 
     /// What compression has saved, by the member's metrics.
     pub(crate) fn saved_bytes(&self) -> usize {
-        let text = self.transport().metrics().families(IDS[self.host.index]).to_text();
+        let text = self.transport().metrics().families(IDS[self.index]).to_text();
         let sum = |name| -> usize {
             let lines = text.lines().filter(|line| line.starts_with(name));
             lines.filter_map(|line| line.rsplit(' ').next()?.parse::<usize>().ok()).sum()
@@ -124,76 +156,17 @@ impl Node {
         sum("raftring_compression_input").saturating_sub(sum("raftring_compression_output"))
     }
 
-    async fn listen(self: Rc<Self>) {
-        let Host { index, member, .. } = &*self.host;
-        loop {
-            member.until(|| network(|network| !network.backlogs[*index].is_empty())).await;
-            for end in network(|network| std::mem::take(&mut network.backlogs[*index])) {
-                let node = Rc::clone(&self);
-                member.spawn(async move {
-                    if node.serve(end).await.is_none() {
-                        end.hang_up();
-                    }
-                });
-            }
-        }
-    }
-
-    /// Returns `None` unless the connection becomes a stream or a link.
-    async fn serve(&self, end: End) -> Option<()> {
-        let Host { index, plan, identity, .. } = &*self.host;
-        let mut handshake = Handshake::new(&self.host, end, HEAD_TIMEOUT);
-        let head = handshake.read_head(HeadSearch::request()).await?;
-        let (head, options) =
-            RequestHead::parse_with_options(HeadSearch::request().find(&head).ok()??).ok()?;
-        let refuse = |refused| handshake.write(|bytes| write_refused(bytes, &refused, identity, DATE_UNIX_S));
-        let Accepted::Stream { kind, peer, echoes } = accept(&head, identity, self).map_err(refuse).ok()?
-        else {
-            return None;
-        };
-        let peer = index_of(peer)?;
-        self.dial_at_full_rate(peer);
-        let stream = &self.streams[&(peer, kind)];
-        if options.link && !plan.lacks_links[*index] {
-            stream.serve_link(&mut handshake).await
-        } else {
-            stream.serve_stream(&handshake, head.version_minor, echoes).await
-        }
-    }
-
-    fn dial_at_full_rate(&self, peer: usize) {
-        for kind in StreamKind::ALL {
-            self.streams[&(peer, kind)].redial.borrow_mut().reset();
-        }
-    }
-
-    /// Begins to end all streams in order, and returns the stop of each peer. Call this in a turn.
-    pub(crate) fn stop(&self) -> Vec<StopHandle> {
-        self.host.is_stopping.set(true);
-        for end in self.open_ends() {
+    /// The connections to these peers may now end in order.
+    pub(crate) fn expect_closes(&self, is_closed: impl Fn(usize) -> bool) {
+        for end in self.open_ends().into_iter().filter(|end| is_closed(end.other().member())) {
             end.with(|connection| connection.may_close = true);
             end.with_pipe(|pipe| pipe.may_end_in_order = true);
         }
-        let of_each_peer = self.streams.iter().filter(|((_, kind), _)| *kind == StreamKind::Message);
-        let stops = of_each_peer.map(|(_, stream)| stream.peer.stop()).collect();
-        self.transport().stop();
-        stops
     }
 
     pub(crate) fn open_ends(&self) -> Vec<End> {
         let connections = 0..network(|network| network.connections.len());
         let ends = connections.flat_map(|connection| [0, 1].map(|side| End { connection, side }));
-        ends.filter(|end| end.with(|it| it.members[end.side] == self.host.index) && !end.is_shut_down())
-            .collect()
-    }
-}
-
-impl Membership for Node {
-    fn is_id_removed(&self, _: MemberId) -> bool {
-        false
-    }
-
-    fn is_known_peer(&self, id: MemberId) -> bool {
-        index_of(id).is_some_and(|peer| self.known_at[peer] <= elapsed())
+        ends.filter(|end| end.member() == self.index && !end.is_shut_down()).collect()
     }
 }

@@ -3,9 +3,15 @@
 use std::time::Duration;
 
 use raftring::Dialect;
-use raftring::simulation::Face;
 
 use crate::chance::{chance, elapsed, ms, one_of, random, us};
+
+/// Where an engine runs, which decides who flushes its messages.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Face {
+    Thread,
+    Task,
+}
 
 /// Runs with a few kinds of faults find more than runs with all of them, so each fault has its own switch.
 #[derive(Clone, Copy, Debug, Default)]
@@ -50,8 +56,10 @@ pub(crate) struct Plan {
     pub(crate) http_1_0: f64,
     /// Every connection is reset within 150 ms.
     pub(crate) is_storm: bool,
-    /// The chance that a member adds a peer late, and refuses its dials until then.
+    /// The chance that a member adds a peer late, and refuses its streams until then.
     pub(crate) late_peer: f64,
+    /// The chance that an engine gives up a wait for input, and begins another.
+    pub(crate) cancel: f64,
     /// The chance that an append does not simply continue the last one with one entry.
     pub(crate) irregular: f64,
 }
@@ -100,6 +108,7 @@ impl Plan {
             http_1_0: some(1.0),
             is_storm,
             late_peer: 0.2,
+            cancel: some(1.0),
             irregular: 0.4,
         }
     }

@@ -6,22 +6,22 @@ use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+use raftring::proto::codec::link::Greeting;
 use raftring::raftpb::MessageType::{MsgApp, MsgAppResp, MsgHeartbeat, MsgProp, MsgVote};
 use raftring::simulation::advance;
 use raftring::{Injection, Side, StreamKind};
 
 use crate::application::set_appetite;
 use crate::chance::{chance, count, elapsed, ms, note, one_of, random, tally, us};
-use crate::host::IDS;
 use crate::ledger::ledger;
 use crate::load::{GROUPS, PRIORITIES, Topic};
-use crate::node::Node;
+use crate::node::{IDS, Node};
 use crate::plan::Plan;
-use crate::stream::DIAL_TIMEOUT;
-use crate::wire::{End, Fault, network};
+use crate::wire::{Connection, End, Fault, network};
 use crate::world::World;
 
 /// The defaults of `Config`.
+const DIAL_TIMEOUT: Duration = ms(2_000);
 const READ_TIMEOUT: Duration = ms(5_000);
 const WRITE_TIMEOUT: Duration = ms(5_000);
 
@@ -47,12 +47,27 @@ pub(crate) fn run(plan: Plan) {
     for node in &world.nodes {
         count("bytes that compression has saved", node.saved_bytes());
     }
+    count_handshakes();
     ledger(|ledger| ledger.check());
-    let pools = Vec::from_iter(world.nodes.iter().map(|node| node.host.member.pool()));
+    let pools = Vec::from_iter(world.nodes.iter().map(|node| node.member.pool()));
     drop(world);
     for pool in pools {
         assert_eq!(pool.stats().out, [0; 3], "all blocks are returned");
     }
+}
+
+fn count_handshakes() {
+    network(|network| {
+        for connection in &network.connections {
+            match connection.greeting() {
+                Some(Greeting::End(_)) => count("declined links", 1),
+                Some(_) if !connection.may_close && !connection.is_established[1] => {
+                    count("superseded links", 1)
+                }
+                _ => count("failed hellos", usize::from(connection.has_failed_hello())),
+            }
+        }
+    });
 }
 
 fn apply_load(world: &mut World) {
@@ -69,6 +84,7 @@ fn apply_load(world: &mut World) {
     let bursts = rarely(&[0.0, 0.0, 2.0]);
     let large = one_of(&[0.0, 0.0, 0.1]);
     while !plan.is_calm() {
+        world.nodes.iter().for_each(Node::add_due_peers);
         let member = random(0..plan.members());
         if chance(restarts) {
             restart(world, member);
@@ -86,6 +102,7 @@ fn apply_load(world: &mut World) {
         world.run_for(random(ms(0)..2 * plan.calm_at / steps) * one_of(&[0, 1, 2]));
     }
     for node in &world.nodes {
+        node.add_due_peers();
         node.transport().mend_all();
     }
 }
@@ -93,7 +110,7 @@ fn apply_load(world: &mut World) {
 /// Injects or removes a fault that loses nothing and keeps the order. Meanwhile the core reads all links.
 fn toggle_delay(node: &Node) {
     let transport = node.transport();
-    note("injected delays", (node.host.index, transport.injections().is_empty()));
+    note("injected delays", (node.index, transport.injections().is_empty()));
     if transport.injections().is_empty() {
         let delay = raftring::Fault::Delay { min: ms(0), max: ms(20) };
         transport.inject(Injection::new(delay).side(Side::Receiving)).expect("it is valid");
@@ -158,7 +175,7 @@ fn send_burst(world: &World, from: usize) {
 
 /// The process stops in order, or is killed, or its machine loses power.
 fn restart(world: &mut World, member: usize) {
-    let node = Rc::clone(&world.nodes[member]);
+    let node = &world.nodes[member];
     let fault = one_of(&[None, Some(Fault::Reset), Some(Fault::Vanish)]);
     note("restarts", (member, fault));
     for end in node.open_ends() {
@@ -169,7 +186,12 @@ fn restart(world: &mut World, member: usize) {
     if fault.is_none() {
         world.stop(member);
     } else {
-        world.on_core(member, || drop(node.stop()));
+        // The ledger learns what was not sent.
+        node.expect_closes(|_| true);
+        node.transport().stop();
+        for _ in 0..3 {
+            world.on_core(member, || ());
+        }
     }
     for end in node.open_ends() {
         end.with_pipe(|pipe| pipe.is_abandoned = true);
@@ -178,7 +200,7 @@ fn restart(world: &mut World, member: usize) {
     if let Some(engine) = &node.engine {
         engine.finish();
     }
-    node.host.member.exit();
+    node.member.exit();
     world.nodes[member] = Node::start(member, world.plan);
     ledger(|ledger| ledger.restart(member));
 }
@@ -207,10 +229,10 @@ fn recovery_bound(plan: &Plan) -> Duration {
         // The silence is noticed, and one more dial is lost.
         bound += READ_TIMEOUT + DIAL_TIMEOUT;
     }
-    if has_happened("idle dials") {
+    if has_happened("turns in a long outage") {
         bound += ms(2_000);
     }
-    if has_happened("failed hellos") {
+    if network(|network| network.connections.iter().any(Connection::has_failed_hello)) {
         // The longest pause between two retries, one of which dials the dead URL.
         bound += 2 * ms(4_000);
     }
@@ -252,8 +274,8 @@ fn wait_for_recovery(world: &World) -> Vec<End> {
 
 /// A sender that waits for credit has a backlog, although its socket is empty.
 fn has_backlog(world: &World, ends: &[End]) -> bool {
-    let mut streams = world.nodes.iter().flat_map(|node| &node.streams);
-    streams.any(|(&(_, kind), stream)| stream.peer.stats(kind).queued_messages > 0)
+    let is_queued = |from, &(to, kind)| world.stats(from, to, kind).queued_messages > 0;
+    world.nodes.iter().any(|node| node.streams.keys().any(|stream| is_queued(node.index, stream)))
         || ends.iter().any(|end| end.with_pipe(|pipe| pipe.unacked > 0))
 }
 

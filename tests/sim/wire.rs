@@ -1,26 +1,23 @@
 //! The network: connections that split, delay, cut, swallow and corrupt bytes.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
 use std::io::{self, ErrorKind};
+use std::net::Shutdown;
+use std::task::Waker;
 use std::time::{Duration, Instant};
 
 use bytes::{Buf, Bytes};
 use raftring::buf::{BLOCK_BYTES, Chain};
-use raftring::proto::connection::Retransmitting;
-use raftring::simulation::{Socket, advance, now};
+use raftring::simulation::now;
 
-use crate::chance::{chance, count, elapsed, ms, note, one_of, random, us};
+use crate::chance::{chance, count, elapsed, ms, note, one_of, random};
+use crate::ledger::Pair;
 use crate::plan::Plan;
-
-/// The time that a write takes.
-const WRITE_TIME: Duration = us(10);
 
 thread_local! {
     static NETWORK: RefCell<Network> = RefCell::default();
-    /// What other threads do during the next write, while its sender holds the encoder's lock.
-    pub(crate) static DURING_WRITE: Cell<Option<Box<dyn FnOnce()>>> = const { Cell::new(None) };
 }
 
 pub(crate) fn network<T>(work: impl FnOnce(&mut Network) -> T) -> T {
@@ -33,6 +30,10 @@ pub(crate) struct Network {
     pub(crate) connections: Vec<Connection>,
     /// For each member, the connections that it has not accepted yet.
     pub(crate) backlogs: [Vec<End>; 3],
+    /// For each member, the tasks that wait for a socket.
+    pub(crate) waiting: [Vec<Waker>; 3],
+    /// Each request for the `message` stream is reset.
+    pub(crate) is_urgent_blocked: bool,
     events: BinaryHeap<Reverse<(Instant, Event)>>,
 }
 
@@ -65,9 +66,13 @@ pub(crate) struct Connection {
     /// What each side has written.
     pub(crate) pipes: [Pipe; 2],
     is_shut_down: [bool; 2],
+    is_read_shut_down: [bool; 2],
+    pub(crate) closed_first: Option<usize>,
+    /// This side has used the connection as a stream or a link.
+    pub(crate) is_established: [bool; 2],
     is_reset: bool,
     pub(crate) is_corrupt: bool,
-    /// A fault or a handshake justifies that the transport closes this connection.
+    /// A fault, a stop or a newer connection justifies that the transport closes this connection.
     pub(crate) may_close: bool,
 }
 
@@ -79,6 +84,9 @@ pub(crate) struct Pipe {
     /// Bytes that were written and not read, including the lost ones.
     pub(crate) unacked: usize,
     pub(crate) written: usize,
+    /// The first bytes that were written.
+    pub(crate) recorded: Vec<u8>,
+    writable_at: Option<Instant>,
     closes_at: Option<Instant>,
     paused_until: Option<Instant>,
     vanishes: bool,
@@ -109,6 +117,15 @@ impl Pipe {
         at <= now() && self.paused_until.is_none_or(|until| until <= now())
     }
 
+    fn has_bytes(&self) -> bool {
+        self.segments.front().is_some_and(|(at, _)| self.has_arrived(*at))
+    }
+
+    /// Since when the writer's kernel has been retransmitting.
+    pub(crate) fn losing_since(&self) -> Option<Instant> {
+        self.lossy_since.filter(|_| self.unacked > 0 && (self.vanishes || !self.has_arrived(now())))
+    }
+
     fn next_arrival(&self, delay: Duration) -> Instant {
         let at = now() + delay;
         self.segments.back().map_or(at, |(last, _)| at.max(*last))
@@ -134,11 +151,32 @@ impl Network {
         None
     }
 
+    fn between(&self, pair: Pair) -> impl Iterator<Item = &Connection> {
+        self.connections.iter().filter(move |it| pair.iter().all(|member| it.members.contains(member)))
+    }
+
+    pub(crate) fn has_corrupt(&self, pair: Pair) -> bool {
+        self.between(pair).any(|connection| connection.is_corrupt)
+    }
+
+    pub(crate) fn delay_writes(&mut self, end: End, until: Instant) {
+        let connection = &mut self.connections[end.connection];
+        connection.pipes[end.side].writable_at = Some(until);
+        let member = connection.members[end.side];
+        self.wake(member, until);
+    }
+
     /// Opens a connection, and decides what will happen to it.
     pub(crate) fn connect(&mut self, from: usize, to: usize) -> End {
         let connection = self.connections.len();
         self.connections.push(Connection { members: [from, to], ..Connection::default() });
         self.backlogs[to].push(End { connection, side: 1 });
+        self.wake(to, now());
+        // A pause stands for an outage of the path, so no connect completes meanwhile.
+        let outage = self.between([from, to]).filter_map(|it| it.pipes[0].paused_until).max();
+        if let Some(until) = outage.filter(|until| *until > now()) {
+            self.delay_writes(End { connection, side: 0 }, until);
+        }
         let plan = self.plan;
         let pause = random(ms(1)..ms(1_500));
         for (fault, probability) in [
@@ -217,6 +255,7 @@ impl Network {
     /// Sends bytes with a delay, maybe in two segments or with a flipped bit.
     fn put(&mut self, end: End, mut bytes: Vec<u8>) {
         count("bytes on the wire", bytes.len());
+        self.intercept(end, &mut bytes);
         let connection = &mut self.connections[end.connection];
         if std::mem::take(&mut connection.pipes[end.side].corrupts_next) && !self.plan.is_calm() {
             // The lengths are at the front, and have the largest effect.
@@ -245,15 +284,75 @@ impl Network {
         }
     }
 
-    fn room(&mut self, end: End) -> io::Result<usize> {
+    pub(crate) fn room(&mut self, end: End) -> io::Result<usize> {
         let connection = &mut self.connections[end.connection];
         if connection.is_reset || connection.is_shut_down[end.side] {
             return Err(ErrorKind::BrokenPipe.into());
         }
         let pipe = &mut connection.pipes[end.side];
         let room = self.plan.socket_bytes_max.unwrap_or(usize::MAX).saturating_sub(pipe.unacked);
-        pipe.is_blocked = room == 0;
-        if room == 0 { Err(ErrorKind::WouldBlock.into()) } else { Ok(room) }
+        pipe.is_blocked = room == 0 || pipe.writable_at.is_some_and(|at| now() < at);
+        if pipe.is_blocked { Err(ErrorKind::WouldBlock.into()) } else { Ok(room) }
+    }
+
+    pub(crate) fn send(&mut self, end: End, chain: &Chain) -> io::Result<usize> {
+        let room = self.room(end)?;
+        let length = self.transferred(room.min(chain.len()));
+        let mut bytes = Vec::with_capacity(length);
+        for slice in chain.slices() {
+            bytes.extend_from_slice(&slice[..slice.len().min(length - bytes.len())]);
+        }
+        count("writes", 1);
+        self.put(end, bytes);
+        Ok(length)
+    }
+
+    /// Call this only if the end is readable. A peek returns only a count.
+    pub(crate) fn receive(&mut self, end: End, to: &mut [u8], is_peek: bool) -> io::Result<usize> {
+        let most = self.transferred(to.len());
+        let connection = &mut self.connections[end.connection];
+        if connection.is_reset {
+            return Err(ErrorKind::ConnectionReset.into());
+        }
+        let [reader, writer] = [end.side, 1 - end.side].map(|side| connection.members[side]);
+        let pipe = &mut connection.pipes[1 - end.side];
+        // This holds for any length that the bytes declare, also if it is corrupt.
+        let bytes_max = BLOCK_BYTES[2].max(2 * pipe.written + BLOCK_BYTES[1]);
+        assert!((1..=bytes_max).contains(&to.len()), "a buffer of {} for {} bytes", to.len(), pipe.written);
+        if is_peek {
+            return Ok(usize::from(pipe.has_bytes()));
+        }
+        let mut filled = 0;
+        while filled < most && pipe.has_bytes() {
+            let segment = &mut pipe.segments[0].1;
+            let length = segment.len().min(most - filled);
+            segment.copy_to_slice(&mut to[filled..filled + length]);
+            filled += length;
+            if segment.is_empty() {
+                pipe.segments.pop_front();
+            }
+        }
+        pipe.unacked -= filled;
+        let has_more = pipe.has_bytes() || pipe.closes_at.is_some() && filled > 0;
+        if pipe.is_blocked {
+            self.wake(writer, now());
+        }
+        if has_more {
+            self.wake(reader, now());
+        }
+        Ok(filled)
+    }
+
+    pub(crate) fn shutdown(&mut self, end: End, direction: Shutdown) {
+        let connection = &mut self.connections[end.connection];
+        let member = connection.members[end.side];
+        connection.closed_first.get_or_insert(end.side);
+        connection.is_read_shut_down[end.side] |= direction != Shutdown::Write;
+        if direction != Shutdown::Read {
+            connection.is_shut_down[end.side] = true;
+            self.close(end);
+        }
+        self.wake(member, now());
     }
 
     /// How many of these bytes one system call moves.
@@ -269,6 +368,19 @@ impl Network {
 }
 
 impl End {
+    /// The inverse of `SimulatedSocket::id`.
+    pub(crate) const fn of(id: usize) -> Self {
+        Self { connection: id / 2, side: id % 2 }
+    }
+
+    pub(crate) fn member(self) -> usize {
+        self.with(|connection| connection.members[self.side])
+    }
+
+    pub(crate) fn is_link(self) -> bool {
+        self.with(|connection| connection.greeting().is_some())
+    }
+
     pub(crate) const fn other(self) -> Self {
         Self { connection: self.connection, side: 1 - self.side }
     }
@@ -286,9 +398,12 @@ impl End {
         network(|network| network.inject(self.connection, fault));
     }
 
-    /// Writes a part of a handshake, for which there is always room.
-    pub(crate) fn put(self, bytes: Vec<u8>) {
-        network(|network| network.put(self, bytes));
+    pub(crate) fn is_readable(self) -> bool {
+        self.with(|it| {
+            let pipe = &it.pipes[1 - self.side];
+            let has_ended = pipe.closes_at.is_some_and(|at| pipe.has_arrived(at));
+            it.is_reset || it.is_read_shut_down[self.side] || has_ended || pipe.has_bytes()
+        })
     }
 
     /// True if what this end writes may not arrive. It may not have noticed that yet.
@@ -307,106 +422,6 @@ impl End {
     /// Closes the connection for a reason that the simulator knows.
     pub(crate) fn hang_up(self) {
         self.with(|connection| connection.may_close = true);
-        self.shutdown();
-    }
-}
-
-impl Socket for End {
-    fn send(&self, chain: &Chain) -> io::Result<usize> {
-        if let Some(other_threads) = DURING_WRITE.take() {
-            other_threads();
-        }
-        advance(WRITE_TIME, 0);
-        network(|network| {
-            let room = network.room(*self)?;
-            let length = network.transferred(room.min(chain.len()));
-            let mut bytes = Vec::with_capacity(length);
-            for slice in chain.slices() {
-                bytes.extend_from_slice(&slice[..slice.len().min(length - bytes.len())]);
-            }
-            count("writes", 1);
-            network.put(*self, bytes);
-            Ok(length)
-        })
-    }
-
-    fn receive(&self, to: &mut [u8]) -> io::Result<usize> {
-        if !self.is_readable() {
-            return Err(ErrorKind::WouldBlock.into());
-        }
-        network(|network| {
-            let most = network.transferred(to.len());
-            let connection = &mut network.connections[self.connection];
-            if connection.is_reset {
-                return Err(ErrorKind::ConnectionReset.into());
-            }
-            let writer = connection.members[1 - self.side];
-            let pipe = &mut connection.pipes[1 - self.side];
-            // This holds for any length that the bytes declare, also if it is corrupt.
-            let bytes_max = BLOCK_BYTES[2].max(2 * pipe.written + BLOCK_BYTES[1]);
-            assert!(
-                (1..=bytes_max).contains(&to.len()),
-                "a buffer of {} for {} bytes",
-                to.len(),
-                pipe.written
-            );
-            let mut filled = 0;
-            while filled < most && pipe.segments.front().is_some_and(|(at, _)| pipe.has_arrived(*at)) {
-                let segment = &mut pipe.segments[0].1;
-                let length = segment.len().min(most - filled);
-                segment.copy_to_slice(&mut to[filled..filled + length]);
-                filled += length;
-                if segment.is_empty() {
-                    pipe.segments.pop_front();
-                }
-            }
-            pipe.unacked -= filled;
-            if pipe.is_blocked {
-                network.wake(writer, now());
-            }
-            Ok(filled)
-        })
-    }
-
-    fn is_writable(&self) -> bool {
-        !network(|network| network.room(*self)).is_err_and(|error| error.kind() == ErrorKind::WouldBlock)
-    }
-
-    fn peek(&self) -> Option<usize> {
-        self.with(|connection| {
-            let pipe = &connection.pipes[1 - self.side];
-            let is_over =
-                connection.is_shut_down[self.side] || pipe.closes_at.is_some_and(|at| pipe.has_arrived(at));
-            match pipe.segments.front() {
-                _ if connection.is_reset => Some(0),
-                Some((at, bytes)) if pipe.has_arrived(*at) => Some(bytes.len()),
-                _ => is_over.then_some(0),
-            }
-        })
-    }
-
-    fn retransmitting(&self) -> Option<Retransmitting> {
-        let round_trip = 2 * network(|network| network.plan.delay_max);
-        self.with_pipe(|pipe| {
-            let is_losing = pipe.unacked > 0 && (pipe.vanishes || !pipe.has_arrived(now()));
-            let since = pipe.lossy_since.filter(|_| is_losing)?;
-            Some(Retransmitting { unacknowledged_for: now() - since, round_trip })
-        })
-    }
-
-    /// A pause stands for an outage of the path.
-    fn can_connect_again(&self) -> bool {
-        self.with_pipe(|pipe| pipe.has_arrived(now()))
-    }
-
-    fn shutdown(&self) {
-        network(|network| {
-            let connection = &mut network.connections[self.connection];
-            assert!(connection.may_close, "{self:?} is closed, but nothing has happened to it");
-            connection.is_shut_down[self.side] = true;
-            let member = connection.members[self.side];
-            network.wake(member, now());
-            network.close(*self);
-        });
+        network(|network| network.shutdown(self, Shutdown::Both));
     }
 }

@@ -1,22 +1,19 @@
 //! The members on one network and one clock, and what their applications can do.
 
 use std::cell::RefCell;
-use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use raftring::raftpb::Message;
 use raftring::simulation::{advance, now};
-use raftring::{LinkStats, Response, StopHandle, StreamKind};
+use raftring::{LinkStats, Response, StreamKind};
 
 use crate::chance::{chance, elapsed, ms, note, us};
 use crate::engine::Engine;
-use crate::host::IDS;
 use crate::ledger::ledger;
 use crate::load::Topic;
-use crate::node::Node;
+use crate::node::{IDS, Node};
 use crate::plan::Plan;
-use crate::stream::Stream;
 use crate::wire::{End, network};
 
 /// An encoded message waits at most this long for its write, unless the socket is full.
@@ -29,7 +26,7 @@ pub(crate) const REQUEST_TIMEOUT: Duration = ms(3_000);
 
 pub(crate) struct World {
     pub(crate) plan: Plan,
-    pub(crate) nodes: Vec<Rc<Node>>,
+    pub(crate) nodes: Vec<Node>,
     /// The body of each request, and its response.
     pub(crate) requests: RefCell<Vec<(Bytes, Response)>>,
 }
@@ -73,10 +70,8 @@ impl World {
 
     fn next_step(&self) -> (Instant, Step<'_>) {
         let event = network(|network| network.next_event_at()).map(|at| (at, Step::Network));
-        let turns = self
-            .nodes
-            .iter()
-            .map(|node| (self.wake(node, node.host.member.wakes_at()), Step::Core(node.host.index)));
+        let turns =
+            self.nodes.iter().map(|node| (self.wake(node, node.member.wakes_at()), Step::Core(node.index)));
         let engines = self.nodes.iter().filter_map(|node| node.engine.as_ref());
         let steps = engines.filter_map(|engine| Some((engine.due()?, Step::Engine(engine))));
         event
@@ -97,16 +92,18 @@ impl World {
     /// Runs a turn of this member's core now, with `task` as a task of the application.
     pub(crate) fn on_core(&self, member: usize, task: impl FnOnce()) {
         self.nodes[member].due.set(None);
-        self.nodes[member].host.member.turn(task);
+        self.nodes[member].turn(task);
         assert!(!ledger(|ledger| ledger.has_panicked), "a task has panicked");
     }
 
-    pub(crate) fn stream(&self, from: usize, to: usize, kind: StreamKind) -> &Stream {
-        &self.nodes[from].streams[&(to, kind)]
+    /// The connection on which a member writes this stream.
+    pub(crate) fn written(&self, from: usize, to: usize, kind: StreamKind) -> Option<End> {
+        self.nodes[from].member.stream(IDS[to], kind)?.written.map(End::of)
     }
 
     pub(crate) fn stats(&self, from: usize, to: usize, kind: StreamKind) -> LinkStats {
-        self.stream(from, to, kind).peer.stats(kind)
+        let stats = self.nodes[from].member.stats(IDS[to]).unwrap_or_default();
+        if kind == StreamKind::Msgapp { stats.msgapp } else { stats.message }
     }
 
     /// The connection of each stream, if both of its ends use it, and it is a link wherever that is possible.
@@ -117,9 +114,9 @@ impl World {
     pub(crate) fn connections_of(&self, kinds: &[StreamKind]) -> Option<Vec<End>> {
         let mut ends = Vec::new();
         for (from, node) in self.nodes.iter().enumerate() {
-            for (&(to, kind), stream) in node.streams.iter().filter(|((_, kind), _)| kinds.contains(kind)) {
-                let end = stream.written().filter(|end| !end.is_cut())?;
-                let is_read = self.stream(to, from, kind).read() == Some(end.other());
+            for &(to, kind) in node.streams.keys().filter(|(_, kind)| kinds.contains(kind)) {
+                let end = self.written(from, to, kind).filter(|end| !end.is_cut())?;
+                let is_read = self.nodes[to].streams[&(from, kind)].borrow().read == Some(end.other());
                 if !is_read || self.stats(from, to, kind).is_link != self.plan.may_link(from, to) {
                     return None;
                 }
@@ -133,14 +130,14 @@ impl World {
     pub(crate) fn stop(&self, member: usize) -> bool {
         let node = &self.nodes[member];
         let deadline = now() + STOP_BOUND;
-        let ends = Vec::from_iter(node.streams.values().filter_map(|stream| stream.written()));
-        let mut stops = Vec::new();
-        self.on_core(member, || stops = node.stop());
-        while !stops.iter().all(StopHandle::is_complete) {
+        let ends = Vec::from_iter(node.streams.values().filter_map(|watch| watch.borrow().written));
+        node.expect_closes(|_| true);
+        let stop = node.transport().stop();
+        while !stop.is_complete() {
             assert!(now() < deadline, "a stop takes too long");
             self.run_for(ms(10));
         }
-        let is_delivered = stops.iter().all(StopHandle::is_delivered);
+        let is_delivered = stop.is_delivered();
         note(if is_delivered { "confirmed stops" } else { "unconfirmed stops" }, member);
         for end in ends {
             end.with_pipe(|pipe| pipe.is_confirmed = is_delivered);
@@ -150,6 +147,10 @@ impl World {
 
     /// Sends `count` messages to each of these peers, in one call if their kind allows that. Returns how many the streams accept.
     pub(crate) fn send(&self, from: usize, to: &[usize], topic: Topic, count: usize, bytes: usize) -> usize {
+        let to = Vec::from_iter(to.iter().copied().filter(|to| self.nodes[from].has_peer(*to)));
+        if to.is_empty() {
+            return 0;
+        }
         if matches!(topic, Topic::Bytes(_) | Topic::Request(_)) && count * to.len() > 1 {
             return to.repeat(count).iter().map(|to| self.send(from, &[*to], topic, 1, bytes)).sum();
         }
@@ -159,7 +160,7 @@ impl World {
         };
         let mut batch = Vec::new();
         let mut runs = Vec::new();
-        for &to in to {
+        for &to in &to {
             let (run, messages) = ledger(|ledger| ledger.begin_run([from, to], topic, count, bytes));
             batch.extend(messages.into_iter().enumerate());
             runs.extend(StreamKind::ALL.map(|kind| (run, to, kind, taken(to, kind))));
@@ -172,7 +173,7 @@ impl World {
         for (run, to, kind, before) in runs {
             let accepted = taken(to, kind) - before;
             if accepted > 0 {
-                let end = self.stream(from, to, kind).written();
+                let end = self.written(from, to, kind);
                 assert!(
                     end.is_some() || matches!(topic, Topic::Bytes(_)),
                     "only an engine's bytes wait for a link"
@@ -206,15 +207,14 @@ impl World {
     /// No message that a thread has sent waits for a tick of the core.
     pub(crate) fn check_core_is_woken(&self, from: usize) {
         let node = &self.nodes[from];
-        for (&(to, kind), stream) in &node.streams {
+        for &(to, kind) in node.streams.keys() {
+            let Some(stream) = node.member.stream(IDS[to], kind) else { continue };
             let stats = self.stats(from, to, kind);
-            let is_free = stream.written().is_some_and(|end| !end.with_pipe(|pipe| pipe.is_blocked));
-            let queued = if stream.peer.awaits_credit(kind) { 0 } else { stats.queued_messages };
+            let is_free =
+                stream.written.map(End::of).is_some_and(|end| !end.with_pipe(|pipe| pipe.is_blocked));
+            let queued = if stream.awaits_credit { 0 } else { stats.queued_messages };
             if is_free && stats.unflushed_bytes + queued > 0 {
-                assert!(
-                    node.host.member.wakes_at() <= now() + GATHER_WAIT_MAX,
-                    "no write is due for {stats:?}"
-                );
+                assert!(node.member.wakes_at() <= now() + GATHER_WAIT_MAX, "no write is due for {stats:?}");
             }
         }
     }
@@ -223,7 +223,7 @@ impl World {
 impl Drop for World {
     fn drop(&mut self) {
         for node in &self.nodes {
-            node.host.member.exit();
+            node.member.exit();
         }
     }
 }

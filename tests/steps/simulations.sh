@@ -41,7 +41,7 @@ step_member_simulator() {
 }
 
 step_simulations() {
-    local protocol=(--package raftring --features "test-support raft-rs-any-codec raft/protobuf-codec")
+    local protocol=(--package raftring --features "test-support tokio zstd raft-rs-any-codec raft/protobuf-codec")
     protocol+=(--test raft_rs --test sim -- --include-ignored)
     simulate "groups of raft-rs" RAFTRING_SIM_SEEDS=300 "${protocol[@]}" groups::groups_survive
     simulate "power cuts" RAFTRING_SIM_SEEDS=2000 "${protocol[@]}" power_cuts::saves_in_the_background
@@ -62,5 +62,5 @@ step_models() {
 
 step_exhaustive() {
     step "simulator, 10,000 seeds" with "${quickly_built[@]}" RAFTRING_SIM_SEEDS=10000 cargo test --package raftring --release \
-        --features test-support --locked --test sim -- --ignored --nocapture
+        --features test-support,tokio,zstd --locked --test sim -- --ignored --nocapture
 }

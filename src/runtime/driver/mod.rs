@@ -2,6 +2,8 @@
 
 mod rent;
 mod ring;
+mod socket;
+pub(crate) mod stand_in;
 mod stream;
 mod sys;
 
@@ -9,6 +11,7 @@ use monoio::{FusionRuntime, IoUringDriver, LegacyDriver, RuntimeBuilder};
 
 pub use ring::KERNEL_MIN;
 pub(crate) use ring::{ENTRIES_MAX, ENTRIES_MIN, check, is_out_of_memory, until_released};
+pub(crate) use socket::{SLICES_MAX, Socket, SocketView};
 pub(crate) use stream::{Descriptor, Stream};
 pub(crate) use sys::{block_sigpipe, count_preemptions};
 

@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 
 use super::{Arrival, Receiver, Recipient, Signals};
 use crate::id::MemberId;
-use crate::net::stream_socket::ReceiveNow;
+use crate::net::stream_socket::receive_now;
 use crate::net::tls::Opener;
 use crate::proto::codec::{Batch, StreamKind};
 use crate::proto::frame::{Frame, Rpc};
@@ -29,6 +29,7 @@ use crate::requests::{LinkReader, ReadLink, TakesInput};
 use crate::rules::Rule;
 use crate::runtime::clock;
 use crate::runtime::core::TICK;
+use crate::runtime::driver::Socket;
 use crate::runtime::signal::Signal;
 use crate::shared::peer::PeerShared;
 use crate::shared::requests::take_rpc;
@@ -102,7 +103,7 @@ impl Slot {
     pub(crate) fn lend(
         transport: &Arc<TransportShared>,
         peer: &Arc<PeerShared>,
-        socket: impl ReceiveNow + 'static,
+        socket: Socket,
         reading: Reading,
     ) -> Arc<Self> {
         let kind = reading.receiver.kind;
@@ -198,7 +199,7 @@ impl Slot {
 
 /// Passes received bytes to the decoder. Returns the time, and whether there may be more; `None` if nothing has arrived.
 fn read_once(
-    socket: &impl ReceiveNow,
+    socket: &Socket,
     decoder: &mut StreamReader,
     opener: Option<&mut Opener>,
 ) -> Result<Option<(Instant, bool)>, ReadError> {
@@ -206,7 +207,7 @@ fn read_once(
     let room = range.len();
     // The opener may still hold decrypted bytes, or an error after them.
     let is_secure = opener.is_some();
-    match socket.receive_now(opener, &mut block[range]) {
+    match receive_now(socket.view(), opener, &mut block[range], false) {
         Ok(count) => {
             let now = clock::now();
             decoder.begin_read(now, block, count)?;
@@ -227,8 +228,8 @@ fn read_once(
 }
 
 /// The thread's side.
-struct Lease<S> {
-    socket: S,
+struct Lease {
+    socket: Socket,
     slot: Arc<Slot>,
     peer: Arc<PeerShared>,
     kind: StreamKind,
@@ -299,7 +300,7 @@ impl Recipient for Taker<'_> {
     }
 }
 
-impl<S: ReceiveNow> Lease<S> {
+impl Lease {
     /// Reads once. Returns true if there may be more, and `Err(None)` if the core must take over.
     fn receive(
         &mut self,
@@ -343,7 +344,7 @@ impl Drop for EndOnPanic<'_> {
     }
 }
 
-impl<S: ReceiveNow> ReadLink for Lease<S> {
+impl ReadLink for Lease {
     fn peer(&self) -> MemberId {
         self.peer.id
     }
@@ -378,13 +379,13 @@ impl<S: ReceiveNow> ReadLink for Lease<S> {
     }
 }
 
-impl<S: ReceiveNow> AsFd for Lease<S> {
+impl AsFd for Lease {
     fn as_fd(&self) -> BorrowedFd<'_> {
-        self.socket.as_fd()
+        self.socket.view().descriptor
     }
 }
 
-impl<S> Drop for Lease<S> {
+impl Drop for Lease {
     fn drop(&mut self) {
         let reading = self.slot.reading.lock().take();
         if let Some(reading) = reading {
@@ -408,6 +409,7 @@ mod tests {
         const MINUTE: Duration = Duration::from_secs(60);
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let socket = TcpStream::connect(listener.local_addr().expect("bound")).expect("it listens");
+        let socket = Socket::from(socket);
         let receive = |rest: &[u8], read_timeout| {
             let config = StreamReaderConfig {
                 kind: StreamKind::Message,

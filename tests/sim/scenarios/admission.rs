@@ -11,7 +11,8 @@ use crate::ledger::ledger;
 use crate::load::Topic;
 use crate::node::FRAME_BYTES_MAX;
 use crate::plan::Plan;
-use crate::wire::{DURING_WRITE, Fault};
+use crate::socket::DURING_WRITE;
+use crate::wire::Fault;
 use crate::world::World;
 
 fn dropped(reason: DropReason) -> usize {

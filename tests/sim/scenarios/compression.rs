@@ -1,12 +1,11 @@
 //! Links that compress.
 
-use raftring::simulation::Face;
 use raftring::{Priority, StreamKind};
 
 use super::{connected, delivered, settle, written};
 use crate::chance::{ms, tally};
 use crate::load::Topic;
-use crate::plan::Plan;
+use crate::plan::{Face, Plan};
 use crate::wire::Fault;
 
 const BULK: Topic = Topic::Bytes(Priority::Bulk);

@@ -5,6 +5,7 @@ use raftring::{DropReason, StreamKind};
 use super::{APPEND, PROPOSAL, connected, delivered, settle, written};
 use crate::chance::{ms, tally};
 use crate::ledger::ledger;
+use crate::node::IDS;
 use crate::plan::Plan;
 use crate::wire::Fault;
 use crate::world::World;
@@ -32,10 +33,8 @@ fn heartbeats_keep_their_interval_and_measure_round_trips() {
         for kind in StreamKind::ALL {
             assert_eq!(world.stats(0, to, kind).writer.heartbeats, 10);
         }
-        assert_eq!(
-            world.stream(0, to, StreamKind::Message).peer.round_trips().map(|it| it.count()),
-            Some(20)
-        );
+        let round_trips = world.nodes[0].member.stats(IDS[to]).and_then(|stats| stats.round_trips);
+        assert_eq!(round_trips.map(|it| it.count()), Some(20));
     }
 }
 
@@ -55,7 +54,7 @@ fn a_closed_connection_reports_what_was_in_flight_encoded_or_queued() {
 #[test]
 fn a_stalled_write_and_a_silent_stream_close_after_five_seconds() {
     let world = start();
-    world.stream(0, 2, StreamKind::Msgapp).written().expect("it is up").inject(Fault::Pause(ms(60_000)));
+    world.written(0, 2, StreamKind::Msgapp).expect("it is up").inject(Fault::Pause(ms(60_000)));
     world.send(0, &[2], APPEND, 1, 100_000);
     world.run_for(ms(4_700));
     assert!(lost() == 0 && !tally().contains_key("silences"));
@@ -64,10 +63,17 @@ fn a_stalled_write_and_a_silent_stream_close_after_five_seconds() {
 }
 
 #[test]
+pub(super) fn a_link_replaces_the_stream_that_follows_a_failed_hello() {
+    let world = World::new(Plan { broken_hello: 1.0, calm_at: ms(100), ..Plan::default() });
+    world.run_for(ms(10_000));
+    assert!(tally().contains_key("streams") && world.connections().is_some());
+}
+
+#[test]
 fn a_stop_writes_what_is_encoded_and_ends_each_stream_in_order() {
     let world = start();
     world.send(0, &[1, 2], APPEND, 3, 100_000);
-    world.on_core(0, || drop(world.nodes[0].stop()));
+    assert!(!world.stop(0), "etcd's streams confirm nothing");
     world.run_for(ms(50));
     assert_eq!([delivered(APPEND), tally()["orderly ends"]], [6, 4]);
 }

@@ -1,6 +1,5 @@
 //! What an engine's links promise at a stop, beside an application that takes nothing, and with huge messages.
 
-use raftring::simulation::now;
 use raftring::{Priority, StreamKind};
 
 use super::{connected, delivered, settle, written};
@@ -9,7 +8,7 @@ use crate::chance::{ms, tally, us};
 use crate::ledger::{Awaited, ledger};
 use crate::load::Topic;
 use crate::plan::Plan;
-use crate::wire::Fault;
+use crate::wire::{Fault, network};
 use crate::world::World;
 
 const BULK: Topic = Topic::Bytes(Priority::Bulk);
@@ -53,7 +52,8 @@ pub(super) fn a_member_that_is_stopping_too_confirms_nothing() {
     set_appetite(|member, _| member != 0);
     world.send(1, &[0], URGENT, 8, 1 << 20);
     world.run_for(ms(10));
-    world.on_core(1, || drop(world.nodes[1].stop()));
+    world.nodes[1].expect_closes(|_| true);
+    world.nodes[1].transport().stop();
     assert_eq!(world.send(0, &[1], URGENT, 10, 10), 10);
     assert!(!world.stop(0));
     assert_eq!(delivered(URGENT), 0);
@@ -66,7 +66,7 @@ pub(super) fn a_dead_peer_is_noticed_while_its_messages_wait() {
         written(&world, kind).inject(Fault::Swallow);
     }
     // Member 0 stands still from now on.
-    world.nodes[0].host.member.exit();
+    world.nodes[0].member.exit();
     world.run_for(ms(5_300));
     for priority in [Priority::Urgent, Priority::Bulk] {
         assert!(
@@ -93,12 +93,7 @@ pub(super) fn a_broken_link_is_replaced_while_its_messages_wait() {
 #[test]
 fn a_new_link_that_is_not_read_lasts_although_the_other_has_long_been_down() {
     let world = with_untaken_messages();
-    let mut redial = world.stream(1, 0, StreamKind::Message).redial.borrow_mut();
-    // The quick dials after a close would ignore the pause.
-    redial.handle_closed(now());
-    redial.end_quick_dials();
-    redial.hold(now(), ms(60_000));
-    drop(redial);
+    network(|network| network.is_urgent_blocked = true);
     written(&world, StreamKind::Message).inject(Fault::Reset);
     world.run_for(ms(4_000));
     written(&world, StreamKind::Msgapp).inject(Fault::Reset);
@@ -137,7 +132,7 @@ pub(super) fn two_huge_messages_arrive_one_after_the_other() {
 #[test]
 fn a_dead_peer_is_noticed_while_its_huge_message_waits_for_that_of_a_slow_one() {
     let world = connected(Plan { has_third_member: true, socket_bytes_max: Some(4 << 20), ..engines() });
-    let slow = world.stream(2, 1, StreamKind::Msgapp).written().expect("it is up");
+    let slow = world.written(2, 1, StreamKind::Msgapp).expect("it is up");
     world.send(2, &[1], BULK, 1, 65 << 20);
     while slow.with_pipe(|pipe| pipe.written) < 16 << 20 {
         world.run_for(us(10));
@@ -148,7 +143,7 @@ fn a_dead_peer_is_noticed_while_its_huge_message_waits_for_that_of_a_slow_one() 
     for end in world.nodes[0].open_ends() {
         end.inject(Fault::Swallow);
     }
-    world.nodes[0].host.member.exit();
+    world.nodes[0].member.exit();
     // The slow member sends a little more, so that it is not silent.
     world.run_for(ms(2_990) + us(20));
     slow.inject(Fault::Pause(ms(3_000)));

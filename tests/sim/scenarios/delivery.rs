@@ -6,9 +6,9 @@ use raftring::{Priority, RejectReason, StreamKind};
 use super::{APPEND, HEARTBEAT, PROPOSAL, VOTE, connected, delivered, settle};
 use crate::application::set_appetite;
 use crate::chance::{ms, tally, us};
-use crate::host::IDS;
 use crate::ledger::ledger;
 use crate::load::Topic;
+use crate::node::IDS;
 use crate::plan::Plan;
 use crate::world::World;
 
@@ -136,6 +136,7 @@ pub(super) fn a_removed_peer_delivers_nothing_more() {
     set_appetite(|_, _| false);
     world.send(0, &[1], APPEND, 100, 0);
     world.run_for(ms(10));
+    world.nodes[1].expect_closes(|_| true);
     drop(world.nodes[1].transport().remove_peer(IDS[0]));
     take_all();
     world.run_for(ms(100));

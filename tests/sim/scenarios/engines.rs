@@ -1,7 +1,6 @@
 //! Engines that read their links themselves: when they write, and how a link passes between them and their core.
 
 use raftring::raftpb::MessageType;
-use raftring::simulation::Face;
 use raftring::{Injection, Priority, Side, StreamKind};
 
 use super::{connected, count_writes, delivered, settle, written};
@@ -9,8 +8,8 @@ use crate::application::set_appetite;
 use crate::chance::{ms, tally, us};
 use crate::engine::{Engine, FLUSH_BOUND};
 use crate::ledger::ledger;
-use crate::load::Topic;
-use crate::plan::Plan;
+use crate::load::{PRIORITIES, Topic};
+use crate::plan::{Face, Plan};
 use crate::wire::Fault;
 use crate::world::World;
 
@@ -83,7 +82,12 @@ pub(super) fn an_engine_that_blocks_for_a_minute_delays_only_its_own_input() {
         assert_eq!(delivered(BULK) - before[0], 10_001);
     }
     world.run_for(ms(4_000));
-    assert_eq!([0, 1].map(|member| engine(&world, member).leases()), [2, 2], "they read their links again");
+    for (from, topic) in [0, 1].into_iter().flat_map(|from| PRIORITIES.map(|it| (from, Topic::Bytes(it)))) {
+        let before = tally()["reads of engines"];
+        world.send(from, &[1 - from], topic, 1, 0);
+        world.run_for(us(100));
+        assert!(tally()["reads of engines"] > before, "they read their links again");
+    }
     settle(&world);
 }
 
@@ -91,20 +95,24 @@ pub(super) fn an_engine_that_blocks_for_a_minute_delays_only_its_own_input() {
 fn an_urgent_message_and_a_local_input_overtake_a_backlog_of_bulk_messages() {
     let world = start();
     let urgent = Topic::Bytes(Priority::Urgent);
-    block(Some(1));
-    world.send(0, &[1], BULK, 10_000, 0);
-    world.run_for(ms(400));
-    block(None);
-    while delivered(BULK) == 0 {
-        world.run_for(us(100));
+    // A thread looks for new input every 500 µs, and a task with a backlog every 10 ms. Each input takes 2 µs.
+    for (member, overtaken_after) in [(0, 1_000), (1, 6_000)] {
+        let before = [BULK, urgent].map(delivered);
+        block(Some(member));
+        world.send(1 - member, &[member], BULK, 10_000, 0);
+        world.run_for(ms(400));
+        block(None);
+        while delivered(BULK) == before[0] {
+            world.run_for(us(100));
+        }
+        world.send(1 - member, &[member], urgent, 1, 0);
+        engine(&world, member).post(move |_| assert!(delivered(BULK) - before[0] < overtaken_after));
+        while delivered(urgent) == before[1] {
+            world.run_for(us(100));
+        }
+        assert!(delivered(BULK) - before[0] < overtaken_after);
+        settle(&world);
     }
-    world.send(0, &[1], urgent, 1, 0);
-    engine(&world, 1).post(|_| assert!(delivered(BULK) < 1_000));
-    while delivered(urgent) == 0 {
-        world.run_for(us(100));
-    }
-    assert!(delivered(BULK) < 1_000);
-    settle(&world);
 }
 
 #[test]

@@ -61,6 +61,7 @@ noticed_by! {
     UnreadLeaseIsRecalled => engines::an_engine_that_blocks_for_a_minute_delays_only_its_own_input,
     LeaseFollowsWaiting => engines::a_lease_follows_the_messages_that_wait_at_the_core,
     ClosedLeaseIsNotRead => engines::the_rest_of_a_closed_link_does_not_follow_the_next_one,
+    StreamRetriesLink => connections::a_link_replaces_the_stream_that_follows_a_failed_hello,
     LinkClosesInOrder => contract::a_stop_delivers_the_whole_queue,
     StoppingMemberConfirmsNothing => contract::a_member_that_is_stopping_too_confirms_nothing,
     UrgentLinkHasCredits => contract::a_dead_peer_is_noticed_while_its_messages_wait,
@@ -94,7 +95,7 @@ fn connected(plan: Plan) -> World {
 
 /// The connection on which member 0 writes this stream.
 fn written(world: &World, kind: StreamKind) -> End {
-    world.stream(0, 1, kind).written().expect("it is up")
+    world.written(0, 1, kind).expect("it is up")
 }
 
 fn delivered(topic: Topic) -> usize {
