@@ -7,7 +7,7 @@ use std::task::Waker;
 
 use bytes::Bytes;
 
-use super::mail::{CLASSES, Class, Mail};
+use super::mail::{CLASSES, Class, Losses, Mail};
 use super::{Input, InputSender, Peers};
 use crate::config::Config;
 use crate::cores::{Cores, CoresConfig};
@@ -26,6 +26,8 @@ pub(crate) struct Intake<T> {
     pub(crate) peers: Peers,
     /// By [`Class`].
     ready: [VecDeque<Input<T>>; CLASSES],
+    /// The report of each `Loss` that is ready.
+    losses: Losses,
     /// The class of the last input.
     turn: usize,
     /// The classes that had no ready input when the current look began.
@@ -65,6 +67,7 @@ impl<T: Send + 'static> Intake<T> {
             mail,
             peers,
             ready: Default::default(),
+            losses: Losses::default(),
             turn: 0,
             is_wanted: [true; CLASSES],
             has_stopped: false,
@@ -86,11 +89,19 @@ impl<T> Intake<T> {
     pub(crate) fn next(&mut self) -> Option<Input<T>> {
         for _ in 0..CLASSES {
             if let Some(input) = self.ready[self.turn].pop_front() {
+                if let Input::Loss { peer, priority } = input {
+                    self.mark_taken(peer, priority);
+                }
                 return Some(input);
             }
             self.turn = (self.turn + 1) % CLASSES;
         }
         self.has_stopped.then_some(Input::Stopped)
+    }
+
+    #[cold]
+    fn mark_taken(&mut self, peer: MemberId, priority: Priority) {
+        self.losses.remove(&(peer, priority)).expect("each `Loss` has a report").mark_taken();
     }
 
     /// Begins to look for input: takes the mail, and passes each new lease to `register`. Only the classes without ready input get
@@ -104,7 +115,7 @@ impl<T> Intake<T> {
         for list in self.ready.iter_mut().filter(|list| list.is_empty()) {
             list.shrink_to(SPARE_INPUTS_MAX);
         }
-        let taken = self.mail.take(&mut self.ready);
+        let taken = self.mail.take(&mut self.ready, &mut self.losses);
         self.has_stopped = taken.is_stopped;
         taken.leases.into_iter().for_each(register);
         for id in taken.refused {

@@ -8,12 +8,14 @@ use std::sync::mpsc::TrySendError;
 use std::task::Waker;
 
 use bytes::Bytes;
+use rustc_hash::FxHashMap;
 
 use super::Input;
 use crate::engine::Engine;
 use crate::id::MemberId;
 use crate::raftpb::Priority;
 use crate::requests::{LinkReader, LinkRuntime, PeerRequests, Responder};
+use crate::shared::account::LossReport;
 use crate::shared::presence::{Presence, ReadsLinks};
 use crate::sync::Mutex;
 
@@ -44,6 +46,8 @@ impl From<Priority> for Class {
     }
 }
 
+pub(super) type Losses = FxHashMap<(MemberId, Priority), LossReport>;
+
 pub(super) struct Mail<T> {
     state: Mutex<State<T>>,
     presence: Presence,
@@ -51,6 +55,8 @@ pub(super) struct Mail<T> {
 
 struct State<T> {
     queues: [Queue<T>; CLASSES],
+    /// The report of each `Loss` in the queue.
+    losses: Losses,
     leases: Vec<LinkReader>,
     is_stopped: bool,
     /// Set while the engine waits for input.
@@ -87,6 +93,16 @@ impl<T> State<T> {
         &mut self.queues[class as usize]
     }
 
+    /// An event takes the place of an equal one, so that a link which keeps breaking cannot fill the queue.
+    fn push_event(&mut self, event: Input<T>) {
+        let queue = self.queue(Class::Urgent);
+        if queue.counts.events > 0 {
+            queue.inputs.retain(|other| !is_same_event(other, &event));
+        }
+        queue.counts.events += 1;
+        queue.inputs.push_back(event);
+    }
+
     fn has_no_input(&self) -> bool {
         self.queues.iter().all(|queue| queue.inputs.is_empty())
     }
@@ -96,15 +112,26 @@ impl<T> Mail<T> {
     pub(super) fn new() -> Self {
         let queue = |_| Queue { inputs: VecDeque::new(), counts: Counts::default(), refused: Vec::new() };
         let queues = std::array::from_fn(queue);
-        let state = State { queues, leases: Vec::new(), is_stopped: false, waker: None, is_closed: false };
+        let state = State {
+            queues,
+            losses: Losses::default(),
+            leases: Vec::new(),
+            is_stopped: false,
+            waker: None,
+            is_closed: false,
+        };
         Self { state: Mutex::new(state), presence: Presence::default() }
     }
 
-    /// Fills each empty list with the inputs of its class.
-    pub(super) fn take(&self, lists: &mut [VecDeque<Input<T>>; CLASSES]) -> Taken {
+    /// Fills each empty list with the inputs of its class. `losses` has the report of each `Loss` in the lists.
+    pub(super) fn take(&self, lists: &mut [VecDeque<Input<T>>; CLASSES], losses: &mut Losses) -> Taken {
         self.presence.note_busy();
         let mut taken = Taken::default();
         let mut state = self.state.lock();
+        if lists[Class::Urgent as usize].is_empty() && !state.losses.is_empty() {
+            debug_assert!(losses.is_empty(), "each report leaves with its input");
+            mem::swap(&mut state.losses, losses);
+        }
         for (queue, list) in state.queues.iter_mut().zip(lists).filter(|(_, list)| list.is_empty()) {
             mem::swap(&mut queue.inputs, list);
             queue.counts = Counts::default();
@@ -161,18 +188,6 @@ impl<T> Mail<T> {
         }
         Ok(result)
     }
-
-    /// An event takes the place of an equal one, so that a link which keeps breaking cannot fill the queue.
-    fn post_event(&self, event: Input<T>) {
-        let _ = self.post(event, |state, event| {
-            let queue = state.queue(Class::Urgent);
-            if queue.counts.events > 0 {
-                queue.inputs.retain(|other| !is_same_event(other, &event));
-            }
-            queue.counts.events += 1;
-            queue.inputs.push_back(event);
-        });
-    }
 }
 
 fn is_same_event<T>(one: &Input<T>, other: &Input<T>) -> bool {
@@ -205,10 +220,6 @@ impl<T: Send + 'static> Engine for Mail<T> {
         taken.unwrap_or(0)
     }
 
-    fn report_loss(&self, peer: MemberId, priority: Priority) {
-        self.post_event(Input::Loss { peer, priority });
-    }
-
     fn report_unknown(&self, member: MemberId, urls: &[String]) {
         let _ = self.post((), |state, ()| {
             let queue = state.queue(Class::Urgent);
@@ -220,7 +231,7 @@ impl<T: Send + 'static> Engine for Mail<T> {
     }
 
     fn report_connected(&self, peer: MemberId, priority: Priority) {
-        self.post_event(Input::Connected { peer, priority });
+        let _ = self.post(Input::Connected { peer, priority }, State::push_event);
     }
 }
 
@@ -229,8 +240,15 @@ impl<T: Send + 'static> ReadsLinks for Mail<T> {
         &self.presence
     }
 
+    fn post_loss(&self, peer: MemberId, priority: Priority, report: LossReport) {
+        let _ = self.post(report, |state, report| {
+            state.losses.insert((peer, priority), report);
+            state.push_event(Input::Loss { peer, priority });
+        });
+    }
+
     fn report_room(&self, peer: MemberId, priority: Priority) {
-        self.post_event(Input::Room { peer, priority });
+        let _ = self.post(Input::Room { peer, priority }, State::push_event);
     }
 
     fn report_stopped(&self) {

@@ -60,14 +60,15 @@ pub enum Input<T> {
         /// Each priority has its own connection.
         priority: Priority,
     },
-    /// A connection has closed, so the last messages that were accepted for it may be lost.
+    /// A connection has closed, so the last messages that were accepted for it may be lost. The next connection takes no
+    /// message until the engine has taken this.
     Loss {
         /// The peer.
         peer: MemberId,
         /// Each priority has its own connection.
         priority: Priority,
     },
-    /// A queue that has refused a message with [`SendError::Full`](crate::SendError::Full) has room again.
+    /// A queue that has refused a message with [`SendError::Full`](crate::SendError::Full) has room again, or has ended with its peer.
     Room {
         /// The peer.
         peer: MemberId,

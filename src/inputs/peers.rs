@@ -74,7 +74,8 @@ impl Peers {
     ///
     /// # Errors
     /// If the message is not sent. [`Input::Room`](crate::Input::Room) follows [`SendError::Full`], and
-    /// [`Input::Connected`](crate::Input::Connected) follows [`SendError::NotConnected`].
+    /// [`Input::Connected`](crate::Input::Connected) follows [`SendError::NotConnected`]. After a connection has closed, that error
+    /// lasts until the engine has taken the [`Input::Loss`](crate::Input::Loss).
     pub fn try_send(
         &self,
         to: impl Into<MemberId>,
@@ -135,7 +136,7 @@ impl Peers {
         match result {
             Ok(()) if peer.sender(kind).mark_unflushed() => self.list(peer, kind),
             Ok(()) => self.shared.has_gathered.store(true, Relaxed),
-            Err(SendError::Full) => peer.ask_for_room(kind),
+            Err(SendError::Full) => self.transport.shared.ask_for_room(peer, kind),
             Err(_) => {}
         }
         result
@@ -154,6 +155,21 @@ impl Peers {
             Flusher::Sender => self.flush(),
             Flusher::Task(waker) => waker.wake(),
         }
+    }
+
+    /// Lets the task that flushes run, even if nothing was sent.
+    #[cfg(feature = "tokio")]
+    pub(super) fn wake_flusher(&self) {
+        let flusher = mem::take(&mut self.shared.unflushed.lock().flusher);
+        if let Flusher::Task(waker) = flusher {
+            waker.wake();
+        }
+    }
+
+    /// True if the task that flushes has run since it was woken.
+    #[cfg(feature = "tokio")]
+    pub(super) fn has_flusher_run(&self) -> bool {
+        matches!(self.shared.unflushed.lock().flusher, Flusher::Task(_))
     }
 
     /// Writes what was sent, without blocking. Call this before the engine blocks elsewhere, as in `fsync`, so that the peers work

@@ -9,14 +9,12 @@
 //! So the echoes of a closing member say that they confirm no message.
 
 use std::rc::Rc;
-use std::sync::Arc;
 use std::time::Duration;
 
 use super::context::PeerContext;
 use super::writer::Writer;
 use crate::rules::Rule;
 use crate::runtime::clock;
-use crate::runtime::stop::StopGuard;
 
 /// How long a member that does not read may delay a stop, unless `write_timeout` is shorter.
 const STOP_MAX: Duration = Duration::from_secs(5);
@@ -30,11 +28,9 @@ pub(super) fn close(peer: &Rc<PeerContext>, writer: &Rc<Writer>, stop_reading: i
     // A fifth of the time is left for the `end` frame, and for what precedes it.
     let most = timeout * 4 / 5;
     let wait = if peer.shared.is_engine() { most } else { most.min(RAFT_WAIT_MAX) };
-    let has_sent = writer.has_sent();
-    if !has_sent || !writer.is_link() || !Rule::LinkClosesInOrder.holds() {
-        if has_sent {
-            peer.has_unconfirmed.set(true);
-        }
+    let is_link = writer.is_link();
+    writer.refuse_messages();
+    if !writer.has_sent() || !is_link || !Rule::LinkClosesInOrder.holds() {
         writer.end(timeout);
         return stop_reading();
     }
@@ -44,24 +40,9 @@ pub(super) fn close(peer: &Rc<PeerContext>, writer: &Rc<Writer>, stop_reading: i
     let writer = Rc::clone(writer);
     Rc::clone(&peer).spawn("close", async move {
         let deadline = clock::now() + wait;
-        let is_over = || !writer.is_closing() || writer.is_confirmed();
+        let is_over = || !writer.is_closing() || writer.has_last_echo();
         peer.waits.unless(is_over, peer.transport.core.sleep_until(deadline)).await;
-        if !writer.is_confirmed() {
-            peer.has_unconfirmed.set(true);
-        }
         writer.end(timeout - wait);
         stop_reading();
     });
-}
-
-/// Completes `guard` after the peer's last task, with the result of its closes.
-pub(super) fn report(peer: &Rc<PeerContext>, guard: StopGuard) {
-    let closed = Rc::clone(peer);
-    let result = Arc::clone(&guard);
-    peer.tasks.at_last(move || {
-        if closed.has_unconfirmed.get() {
-            result.note_unconfirmed();
-        }
-    });
-    peer.tasks.close(guard);
 }

@@ -4,11 +4,10 @@ use std::cell::{Cell, RefCell};
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
-use crate::sync::{Completion, Waiter};
+use crate::sync::{Completion, Mutex, Waiter};
 
 /// Completes when a transport, a peer or the cores have stopped. Block in [`StopHandle::wait`], or await it
 /// on any runtime. Clones refer to the same stop.
@@ -22,18 +21,21 @@ pub(crate) type StopGuard = Arc<LastGuard>;
 pub(crate) struct LastGuard {
     /// It is completed with the result of [`StopHandle::is_delivered`].
     stopped: Arc<Completion<bool>>,
-    is_delivered: AtomicBool,
+    /// The result is true if all of these are at the end.
+    conditions: Mutex<Vec<Box<dyn FnOnce() -> bool + Send>>>,
 }
 
 impl LastGuard {
-    pub(crate) fn note_unconfirmed(&self) {
-        self.is_delivered.store(false, Ordering::Relaxed);
+    pub(crate) fn require(&self, is_delivered: impl FnOnce() -> bool + Send + 'static) {
+        self.conditions.lock().push(Box::new(is_delivered));
     }
 }
 
 impl Drop for LastGuard {
     fn drop(&mut self) {
-        self.stopped.complete(*self.is_delivered.get_mut());
+        let conditions = std::mem::take(&mut *self.conditions.lock());
+        let is_delivered = conditions.into_iter().all(|is_delivered| is_delivered());
+        self.stopped.complete(is_delivered);
     }
 }
 
@@ -42,7 +44,7 @@ impl StopHandle {
         let stopped = Arc::<Completion<bool>>::default();
         (
             Self(Waiter::new(Arc::clone(&stopped))),
-            Arc::new(LastGuard { stopped, is_delivered: AtomicBool::new(true) }),
+            Arc::new(LastGuard { stopped, conditions: Mutex::default() }),
         )
     }
 
@@ -52,9 +54,12 @@ impl StopHandle {
         self.wait(Duration::ZERO)
     }
 
-    /// True if everything has stopped, and each peer has confirmed that it has read all messages of the connections that this stop
-    /// has closed. Only links confirm that, and only with `Config::stream_round_trips` at both ends. A peer that is stopping
-    /// too confirms nothing. Earlier losses do not count, and a peer that stops later discards what its application has not taken.
+    /// True if everything has stopped, and each peer has confirmed that it has read all messages that were accepted for it. Only
+    /// links confirm that, and only with `Config::stream_round_trips` at both ends. A peer that is stopping too confirms nothing, and
+    /// one that stops later discards what its application has not taken.
+    ///
+    /// A connection that has closed earlier does not count if the application could know that before its call: an engine must have
+    /// taken the `Input::Loss`.
     #[must_use]
     pub fn is_delivered(&self) -> bool {
         self.0.wait(Some(Instant::now())) == Some(true)

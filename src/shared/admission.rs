@@ -5,7 +5,6 @@
 
 use super::peer::{PeerShared, Role};
 use super::requests::{HEAD_OVERHEAD_MAX, fits};
-use super::stream::Carries;
 use crate::config::Config;
 use crate::event::DropReason;
 use crate::id::MemberId;
@@ -58,24 +57,19 @@ fn fits_frame(frame: FrameRef<'_>, limits: &FrameLimits) -> bool {
     }
 }
 
-/// The queue for a message, or the reason to drop it.
+/// The queue for a message, or the reason to drop it. A stream checks its connection itself, when it takes the message.
 #[inline]
 pub(super) fn queue(peer: &PeerShared, frame: FrameRef<'_>, config: &Config) -> Result<Queue, DropReason> {
     if !fits_frame(frame, &config.frames) && Rule::FrameMustFit.holds() {
         return Err(DropReason::TooLarge);
     }
-    let link_with = |carries, kind, otherwise| {
-        if peer.sender(kind).carries(carries) { Ok(Queue::Stream(kind)) } else { Err(otherwise) }
-    };
     match frame {
         FrameRef::Raft(message) => raft_queue(peer, message.r#type(), config),
         FrameRef::Group(_, message) => {
             let is_bulk = matches!(message.r#type(), MessageType::MsgApp | MessageType::MsgAppResp);
-            let kind = if is_bulk { StreamKind::Msgapp } else { StreamKind::Message };
-            link_with(Carries::Groups, kind, DropReason::NoGroups)
+            Ok(Queue::Stream(if is_bulk { StreamKind::Msgapp } else { StreamKind::Message }))
         }
-        FrameRef::Bytes(kind, _) => peer.sender(kind).check_takes_bytes().map(|()| Queue::Stream(kind)),
-        FrameRef::Rpc(rpc) => link_with(Carries::Requests, rpc.kind, DropReason::StreamLost),
+        FrameRef::Bytes(kind, _) | FrameRef::Rpc(&Rpc { kind, .. }) => Ok(Queue::Stream(kind)),
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicU8, Ordering::Relaxed};
 
+use super::account::LossReport;
 use crate::engine::Engine;
 use crate::id::MemberId;
 use crate::raftpb::Priority;
@@ -9,6 +10,9 @@ use crate::raftpb::Priority;
 /// Such an engine. It gets messages through [`Engine::receive`] only while a core reads the link.
 pub(crate) trait ReadsLinks: Engine {
     fn presence(&self) -> &Presence;
+
+    /// Takes the place of [`Engine::report_loss`]. The report is marked when the engine takes that input.
+    fn post_loss(&self, peer: MemberId, priority: Priority, report: LossReport);
 
     /// A queue that has refused a message has room again.
     fn report_room(&self, peer: MemberId, priority: Priority);

@@ -81,7 +81,8 @@ impl QueueBudget {
     }
 
     pub(crate) fn remove_peer(&self) {
-        self.peers.fetch_sub(1, Ordering::Relaxed);
+        let before = self.peers.fetch_sub(1, Ordering::Relaxed);
+        debug_assert!(before > 0, "each peer leaves once");
     }
 
     /// Returns the limit on all bytes for a queue that has `queued` bytes. Three quarters of the budget are divided among the peers, and a queue
@@ -90,6 +91,7 @@ impl QueueBudget {
         let share = rank.share(self.bytes_max);
         let peers = self.peers.load(Ordering::Relaxed).max(1);
         let part = share / 4 * 3 / peers;
+        debug_assert!(part * peers <= share, "the parts of all peers fit into the budget");
         if queued < part || !Rule::PeersKeepPartOfBudget.holds() { share } else { share - part * (peers - 1) }
     }
 
@@ -124,7 +126,8 @@ impl QueueBudget {
 
     pub(crate) fn release(&self, bytes: usize) {
         if bytes > 0 {
-            self.bytes.fetch_sub(bytes, Ordering::Relaxed);
+            let before = self.bytes.fetch_sub(bytes, Ordering::Relaxed);
+            debug_assert!(before >= bytes, "only reserved bytes are released");
         }
     }
 
@@ -151,6 +154,7 @@ impl QueueBudget {
 
     fn leave_shared(&self, payload: &[u8]) {
         let mut table = self.table(payload);
+        debug_assert!(table.contains_key(&key(payload)), "a payload keeps its address while it is queued");
         let Entry::Occupied(mut queues) = table.entry(key(payload)) else { return };
         *queues.get_mut() -= 1;
         if *queues.get() == 0 {

@@ -70,6 +70,7 @@ pub(crate) fn send_result(
         Err(DropReason::TooLarge) => Err(SendError::TooLarge),
         Err(DropReason::Unsupported) if peer.sender(kind).is_link() => Err(SendError::Unsupported),
         Err(DropReason::Unsupported) => Err(SendError::NoLink),
+        Err(_) if peer.sender(kind).account.is_final() => Err(SendError::UnknownPeer),
         Err(_) => Err(SendError::NotConnected),
     }
 }

@@ -126,7 +126,7 @@ impl Engine {
         }
     }
 
-    pub(crate) fn handle(&self, input: Input<Job>, world: Option<&World>) {
+    fn handle(&self, input: Input<Job>, world: Option<&World>) {
         let application = Application { member: self.member, group: None };
         let pair_to = |peer| [self.member, index_of(peer).expect("it is a member")];
         match input {

@@ -33,6 +33,8 @@ pub(crate) struct Ledger {
     pub(crate) rejections: Vec<(Pair, RejectReason, usize)>,
     /// The losses that were reported to engines, each with the number of the next run.
     losses: Vec<(Pair, Priority, usize)>,
+    /// The runs of engines that a stop has called delivered.
+    pub(crate) confirmed: Vec<usize>,
     /// The events that engines were promised, and have not got yet.
     pub(crate) awaited: HashSet<(Pair, Priority, Awaited)>,
     logs: HashMap<(Pair, Topic), Log>,
@@ -106,11 +108,22 @@ impl Ledger {
         self.awaited.insert((pair, priority, Awaited::Connected));
     }
 
+    /// Returns the runs of an engine that no report has covered. From now on `is_delivered` takes the place of such reports.
+    pub(crate) fn begin_close(&mut self, pairs: &[Pair]) -> Vec<usize> {
+        let mut in_doubt = Vec::new();
+        for (&pair, priority) in pairs.iter().flat_map(|pair| PRIORITIES.map(|priority| (pair, priority))) {
+            let last_report = self.losses.iter().rfind(|loss| (loss.0, loss.1) == (pair, priority));
+            let later = last_report.map_or(0, |loss| loss.2)..self.runs.len();
+            let is_of_stream = |run: &Run| run.pair == pair && run.topic == Topic::Bytes(priority);
+            in_doubt.extend(later.filter(|run| is_of_stream(&self.runs[*run])));
+            self.losses.push((pair, priority, self.runs.len()));
+        }
+        in_doubt
+    }
+
     /// A new process knows that its predecessor may have lost messages, and waits for nothing else.
     pub(crate) fn restart(&mut self, member: usize) {
-        for to in 0..3 {
-            self.losses.extend(PRIORITIES.map(|priority| ([member, to], priority, self.runs.len())));
-        }
+        self.begin_close(&[0, 1, 2].map(|to| [member, to]));
         self.awaited.retain(|([from, _], ..)| *from != member);
     }
 
@@ -197,11 +210,9 @@ impl Ledger {
         }
     }
 
-    /// Each gap in the messages of an engine is reported after its last message was accepted. Unless the report waits among the
-    /// engine's input, it also precedes the first message after the gap.
+    /// Each gap in the messages of an engine is reported after its last message was accepted, and before the next one.
     fn check_engines(&self) {
         assert!(self.awaited.is_empty(), "engines wait for {:?}", self.awaited);
-        let faces = network(|network| network.plan.faces);
         let mut last_lost = HashMap::new();
         for (number, run) in self.runs.iter().enumerate().filter(|(_, run)| run.accepted > 0) {
             let Topic::Bytes(priority) = run.topic else { continue };
@@ -209,11 +220,10 @@ impl Ledger {
             if !self.is_complete(run) {
                 last_lost.insert(stream, number);
             } else if let Some(lost) = last_lost.remove(&stream) {
-                let latest = if faces[run.pair[0]].is_some() { usize::MAX } else { number };
                 let is_reported = self
                     .losses
                     .iter()
-                    .any(|&(pair, priority, at)| (pair, priority) == stream && lost < at && at <= latest);
+                    .any(|&(pair, priority, at)| (pair, priority) == stream && lost < at && at <= number);
                 assert!(is_reported, "{stream:?}: no report for the gap before {:?}", run.numbers);
                 count("reported gaps", 1);
             }
@@ -254,6 +264,10 @@ impl Ledger {
             |concerns: fn(DropReason) -> bool| self.dropped(|of, reason| of == pair && concerns(reason));
         let skipped = self.rejected(|of, _| of == pair) + dropped(|reason| reason == DropReason::Superseded);
         assert!(gaps <= skipped, "{pair:?}: {gaps} messages are skipped, and {skipped} reported");
+        let confirmed =
+            Vec::from_iter(self.confirmed.iter().map(|run| &self.runs[*run]).filter(|run| run.pair == pair));
+        let missing = self.count_missing(&confirmed, usize::MAX);
+        assert!(missing <= skipped, "{pair:?}: a stop has called {missing} lost messages delivered");
         let lost = skipped + dropped(|reason| matches!(reason, DropReason::StreamLost | DropReason::Stopped));
         assert!(
             gaps + unwritten <= lost,

@@ -95,12 +95,16 @@ impl Node {
         let late_peers = RefCell::new(peers.map(|to| (to, added_at())).collect());
         let streams = streams.collect();
         let node = Self { index, plan, member, engine, streams, groups, late_peers, due: Cell::new(None) };
-        node.add_due_peers();
+        node.add_peers_due_at(elapsed());
         node
     }
 
-    pub(crate) fn add_due_peers(&self) {
-        for (to, _) in self.late_peers.borrow_mut().extract_if(.., |(_, at)| *at <= elapsed()) {
+    pub(crate) fn add_peer_at(&self, to: usize, at: Duration) {
+        self.late_peers.borrow_mut().push((to, at));
+    }
+
+    pub(crate) fn add_peers_due_at(&self, time: Duration) {
+        for (to, _) in self.late_peers.borrow_mut().extract_if(.., |(_, at)| *at <= time) {
             self.transport().add_peer(IDS[to], urls(to)).expect("the peer is valid");
             for group in &self.groups {
                 group.add_replica(replica(to), IDS[to]);

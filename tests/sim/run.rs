@@ -79,15 +79,20 @@ fn apply_load(world: &mut World) {
     let steps = one_of(&[30, 100, 400]);
     let rarely = |times: &[f64]| one_of(times) / f64::from(steps);
     let restarts = rarely(&[0.0, 0.0, 1.0, 2.0]);
+    let removals = rarely(&[0.0, 0.0, 3.0]);
     let pauses = rarely(&[0.0, 3.0]);
     let delays = rarely(&[0.0, 0.0, 10.0]);
     let bursts = rarely(&[0.0, 0.0, 2.0]);
     let large = one_of(&[0.0, 0.0, 0.1]);
     while !plan.is_calm() {
-        world.nodes.iter().for_each(Node::add_due_peers);
+        world.nodes.iter().for_each(|node| node.add_peers_due_at(elapsed()));
         let member = random(0..plan.members());
         if chance(restarts) {
             restart(world, member);
+        } else if chance(removals) {
+            let peer = (member + random(1..plan.members())) % plan.members();
+            close(world, member, Some(peer));
+            world.nodes[member].add_peer_at(peer, elapsed() + one_of(&[ms(0), ms(500)]));
         } else if chance(pauses) {
             let longest = one_of(&[ms(100), 2 * WRITE_TIMEOUT, 100 * WRITE_TIMEOUT]);
             paused_until[member].set(elapsed() + random(ms(0)..longest));
@@ -102,7 +107,7 @@ fn apply_load(world: &mut World) {
         world.run_for(random(ms(0)..2 * plan.calm_at / steps) * one_of(&[0, 1, 2]));
     }
     for node in &world.nodes {
-        node.add_due_peers();
+        node.add_peers_due_at(Duration::MAX);
         node.transport().mend_all();
     }
 }
@@ -173,6 +178,24 @@ fn send_burst(world: &World, from: usize) {
     }
 }
 
+/// Removes a peer or stops a member, at the worst moments.
+fn close(world: &World, member: usize, peer: Option<usize>) {
+    let node = &world.nodes[member];
+    note("removals and stops", (member, peer));
+    if chance(0.5) {
+        send_burst(world, member);
+    }
+    if let Some(end) = node.open_ends().last().filter(|_| world.plan.strikes(0.3)) {
+        end.inject(Fault::Reset);
+    }
+    // The member refuses these requests, and its engine flushes what it has sent before.
+    world.close(member, peer, || {
+        let from = (member + 1) % world.plan.members();
+        world.send(from, &[member], Topic::Request(one_of(&StreamKind::ALL)), 1, 10);
+        node.engine.iter().for_each(|engine| engine.peers.flush());
+    });
+}
+
 /// The process stops in order, or is killed, or its machine loses power.
 fn restart(world: &mut World, member: usize) {
     let node = &world.nodes[member];
@@ -184,7 +207,7 @@ fn restart(world: &mut World, member: usize) {
         }
     }
     if fault.is_none() {
-        world.stop(member);
+        close(world, member, None);
     } else {
         // The ledger learns what was not sent.
         node.expect_closes(|_| true);

@@ -126,21 +126,44 @@ impl World {
         Some(ends)
     }
 
-    /// Stops a member in order. Returns true if it says that all was delivered, which the ledger will check.
+    /// Stops a member in order. Returns true if it says that all was delivered.
     pub(crate) fn stop(&self, member: usize) -> bool {
+        self.close(member, None, || ())
+    }
+
+    /// Removes this peer, or stops the member, and calls `meanwhile` until that is complete. The ledger will check the result.
+    pub(crate) fn close(&self, member: usize, peer: Option<usize>, meanwhile: impl Fn()) -> bool {
         let node = &self.nodes[member];
         let deadline = now() + STOP_BOUND;
-        let ends = Vec::from_iter(node.streams.values().filter_map(|watch| watch.borrow().written));
-        node.expect_closes(|_| true);
-        let stop = node.transport().stop();
+        let is_closed = |to| peer.is_none_or(|peer| peer == to);
+        let streams = node.streams.iter().filter(|((to, _), _)| is_closed(*to));
+        let ends = Vec::from_iter(streams.filter_map(|(_, watch)| watch.borrow().written));
+        let pairs =
+            Vec::from_iter((0..self.plan.members()).filter(|to| is_closed(*to)).map(|to| [member, to]));
+        node.expect_closes(is_closed);
+        let in_doubt = ledger(|ledger| ledger.begin_close(&pairs));
+        let mut stop = None;
+        let transport = node.transport();
+        let mut call =
+            || stop = Some(peer.map_or_else(|| transport.stop(), |to| transport.remove_peer(IDS[to])));
+        // A task's call reaches the peer only after the other tasks of its turn.
+        if self.plan.strikes(0.5) {
+            self.on_core(member, call)
+        } else {
+            call()
+        }
+        let stop = stop.expect("it was called");
         while !stop.is_complete() {
             assert!(now() < deadline, "a stop takes too long");
+            meanwhile();
             self.run_for(ms(10));
         }
         let is_delivered = stop.is_delivered();
-        note(if is_delivered { "confirmed stops" } else { "unconfirmed stops" }, member);
-        for end in ends {
-            end.with_pipe(|pipe| pipe.is_confirmed = is_delivered);
+        assert!(peer.is_some() || transport.stop().is_delivered() == is_delivered, "there is one stop");
+        note(if is_delivered { "confirmed stops" } else { "unconfirmed stops" }, (member, peer));
+        if is_delivered {
+            ledger(|ledger| ledger.confirmed.extend(in_doubt));
+            ends.iter().for_each(|end| end.with_pipe(|pipe| pipe.is_confirmed = true));
         }
         is_delivered
     }

@@ -6,13 +6,13 @@ use crate::proto::link::credit::Grants;
 
 #[derive(Debug, Default)]
 pub(crate) struct Session {
-    /// How many messages the encoder had counted before this connection.
-    pub(crate) messages_before: u64,
     /// `None` unless this is a link with credits.
     pub(crate) credits: Option<Credits>,
     /// This is a `msgapp` link whose peer accepts compression.
     pub(crate) may_compress: bool,
     pub(crate) closing: Option<Closing>,
+    /// The peer is stopping too, so its echoes confirm no message.
+    pub(crate) is_peer_discarding: bool,
     /// After a stop, the connection is closed at this time even if its last write is incomplete.
     pub(crate) ends_by: Option<Instant>,
 }
@@ -31,9 +31,10 @@ pub(crate) struct Credits {
 pub(crate) enum Closing {
     /// The queue is being encoded.
     Draining,
-    /// The heartbeat with this number follows the last message.
-    Confirming(u64),
-    Confirmed,
+    /// The heartbeat with this number follows the last of the connection's messages.
+    Confirming { heartbeat: u64, messages: u64 },
+    /// That heartbeat has its echo.
+    Echoed,
 }
 
 impl Credits {
@@ -50,6 +51,7 @@ impl Credits {
     /// The messages that the engine has not taken have this cost. Returns true if a grant is owed now.
     pub(crate) fn handle_waiting(&mut self, cost: u64) -> bool {
         let limit = self.grants.as_mut().and_then(|grants| grants.poll(cost));
+        debug_assert!(limit.is_none() || limit > self.owed, "a limit only grows");
         self.owed = limit.or(self.owed);
         limit.is_some()
     }

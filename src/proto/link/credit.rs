@@ -55,6 +55,10 @@ impl Grants {
         if limit < self.granted + GRANT_MIN {
             return None;
         }
+        debug_assert!(
+            limit + waiting <= self.received + WINDOW,
+            "a grant keeps the waiting list within its window"
+        );
         self.granted = limit;
         Some(limit)
     }

@@ -29,7 +29,7 @@ use crate::shared::admission::{Queue, check_form, queue};
 use crate::shared::drops::Told;
 use crate::shared::faults::MessagePath;
 use crate::shared::peer::PeerShared;
-use crate::shared::stream::{Outgoing, Remaining, SendGuard, enqueue};
+use crate::shared::stream::{Outgoing, Remaining, SendGuard};
 use crate::shared::transport::TransportShared;
 
 /// The result of sending a batch.
@@ -262,8 +262,7 @@ impl<'a> SendCall<'a> {
             }
             Queue::Pipeline => {
                 guards.pipeline = true;
-                let message = message.into_frame().into_raft().expect("no other kind is posted");
-                enqueue(&peer.pipeline, message, clock::now())
+                peer.post(message.into_frame().into_raft().expect("no other kind is posted"))
             }
         });
         match pushed {
@@ -315,9 +314,9 @@ impl<'a> SendCall<'a> {
                 }
             }
         }
-        // The peer was stopped during this call: its tasks may not report these drops any more. Not done here, because a
-        // payload that sends when it is dropped may hold the encoder's lock.
-        if peer.stopped.load(Ordering::SeqCst) {
+        // The peer has no task any more that would report the drops of this call. That is not done here, because a payload that
+        // sends when it is dropped may hold the encoder's lock.
+        if peer.has_ended() {
             self.transport.report_unsent_later(peer);
         }
     }

@@ -34,8 +34,21 @@ pub(super) fn a_stop_delivers_the_whole_queue() {
     for topic in [BULK, URGENT] {
         assert_eq!(world.send(0, &[1], topic, 16, 1 << 20), 16);
     }
-    assert!(world.stop(0));
+    // The stopping member refuses each request, and that is a send.
+    assert!(world.close(0, None, || _ = world.send(1, &[0], Topic::Request(StreamKind::Msgapp), 1, 0)));
     assert_eq!([BULK, URGENT].map(delivered), [16, 16]);
+}
+
+#[test]
+fn a_stop_says_so_if_a_link_has_just_broken() {
+    let world = connected(engines());
+    written(&world, StreamKind::Msgapp).inject(Fault::Pause(ms(10)));
+    world.send(0, &[1], BULK, 1, 0);
+    written(&world, StreamKind::Msgapp).inject(Fault::Reset);
+    world.nodes[0].expect_closes(|_| true);
+    // The reader sees the reset in this turn, and the peer learns of the stop in the next one.
+    world.on_core(0, || drop(world.nodes[0].transport().stop()));
+    assert!(!world.stop(0));
 }
 
 #[test]

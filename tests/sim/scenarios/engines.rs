@@ -116,6 +116,22 @@ fn an_urgent_message_and_a_local_input_overtake_a_backlog_of_bulk_messages() {
 }
 
 #[test]
+fn a_task_gets_its_input_although_each_pending_call_is_cancelled() {
+    let world = start();
+    block(Some(1));
+    let mut lost_turns = 0;
+    for _ in 0..40 {
+        world.send(0, &[1], BULK, 1, 0);
+        // Another branch of a `select!` takes this long.
+        world.run_for(ms(12));
+        let mut waits = engine(&world, 1).waits.borrow_mut();
+        lost_turns += usize::from(waits.poll().is_pending());
+        waits.cancel();
+    }
+    assert!(lost_turns <= 1, "{lost_turns}");
+}
+
+#[test]
 fn room_follows_a_full_queue_without_waiting_for_a_tick() {
     let world = start();
     written(&world, StreamKind::Msgapp).inject(Fault::Pause(ms(10)));
