@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Barrier};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -245,9 +246,13 @@ impl Run {
             Stopper::Engine if member.command(Command::Stop) => {}
             Stopper::Engine | Stopper::OneThread => application.stop(transport),
             Stopper::TwoThreads => {
-                let barrier = Barrier::new(2);
+                // A `Barrier` would let one thread sleep until the other has finished.
+                let ready = AtomicUsize::new(0);
                 let stop = || {
-                    barrier.wait();
+                    ready.fetch_add(1, SeqCst);
+                    while ready.load(SeqCst) < 2 {
+                        std::hint::spin_loop();
+                    }
                     application.stop(transport);
                 };
                 thread::scope(|scope| {

@@ -9,7 +9,10 @@ use rand::rngs::SmallRng;
 use crate::payload::{SIZE_MAX, SIZE_MIN};
 use crate::plan::{EngineKind, FlowId, Setup, Step, Stopper, ms, pick};
 
-const EPISODES: usize = 10;
+const EPISODES: usize = 8;
+
+/// How often an episode tries a narrow race.
+const TRIES: usize = 4;
 
 pub(crate) fn draw(setup: &Setup, random: &mut SmallRng) -> Vec<Step> {
     let mut steps = Vec::new();
@@ -62,20 +65,29 @@ impl<'a> Episode<'a> {
 
     fn disturbance(mut self) -> Vec<Step> {
         let can_move = self.setup.member(self.flow.from).kind == EngineKind::OnCores;
-        match self.random.random_range(0..11) {
+        match self.random.random_range(0..12) {
             0 => self.load(),
             1 => self.reset_under_load(),
             2 => self.reset_while_engine_pauses(),
             3 => self.close_with_full_queue(),
-            4 => self.close_during_sends(),
-            5 => self.close_after_reset(),
+            4 => self.repeat(Self::close_during_sends),
+            5 => self.repeat(Self::close_after_reset),
             6 => self.close_towards_dark_peer(),
             7 => self.close_at_both_ends(),
+            8 => self.repeat(Self::racing_stops),
             _ if self.setup.has_injections && self.random.random() => self.injected_fault(),
             _ if can_move => self.moves(),
             _ => self.close_with_full_queue(),
         }
         self.steps
+    }
+
+    /// Some races are decided within microseconds, so they need several tries.
+    fn repeat(&mut self, episode: fn(&mut Self)) {
+        for _ in 0..TRIES {
+            self.steps.push(Step::Settle);
+            episode(self);
+        }
     }
 
     /// Messages and requests flow in all directions, and engines pause.
@@ -148,13 +160,22 @@ impl<'a> Episode<'a> {
         self.steps.push(reopen);
     }
 
-    /// The peer confirms nothing, so no caller may be told that the messages were delivered.
+    /// One stop closes the links, and the others find no peer. None may say that the messages were delivered.
+    fn racing_stops(&mut self) {
+        self.lose_messages();
+        let stopper = pick(self.random, &[Stopper::OneThread, Stopper::TwoThreads]);
+        self.steps.extend([Step::Stop(self.flow.from, stopper), Step::Sleep(ms(20))]);
+        self.reset();
+        self.steps.push(Step::Restart(self.flow.from));
+    }
+
+    /// The peer confirms nothing.
     fn close_towards_dark_peer(&mut self) {
         self.lose_messages();
         let reopen = self.close();
         self.sleep_up_to(ms(20));
         // Without a reset the close lasts until its timeout.
-        if self.random.random_ratio(7, 8) {
+        if self.random.random_ratio(3, 4) {
             self.reset();
         }
         self.steps.push(reopen);
