@@ -65,7 +65,7 @@ impl<'a> Episode<'a> {
 
     fn disturbance(mut self) -> Vec<Step> {
         let can_move = self.setup.member(self.flow.from).kind == EngineKind::OnCores;
-        match self.random.random_range(0..12) {
+        match self.random.random_range(0..13) {
             0 => self.load(),
             1 => self.reset_under_load(),
             2 => self.reset_while_engine_pauses(),
@@ -75,6 +75,7 @@ impl<'a> Episode<'a> {
             6 => self.close_towards_dark_peer(),
             7 => self.close_at_both_ends(),
             8 => self.repeat(Self::racing_stops),
+            9 => self.close_before_first_link(can_move),
             _ if self.setup.has_injections && self.random.random() => self.injected_fault(),
             _ if can_move => self.moves(),
             _ => self.close_with_full_queue(),
@@ -139,6 +140,25 @@ impl<'a> Episode<'a> {
             self.reset();
         }
         self.steps.push(reopen);
+    }
+
+    /// The queue fills while it waits for the peer's first link. No connection closes, and the sender must still get `Room`.
+    fn close_before_first_link(&mut self, can_move: bool) {
+        let FlowId { from: by, to: peer, .. } = self.flow;
+        self.steps.extend([
+            Step::RemovePeer { by, peer },
+            Step::Sleep(ms(20)),
+            Step::Congest(by, peer, ms(300)),
+            Step::AddPeer { by, peer },
+            Step::Send { flow: self.flow, count: 4_200, size: SIZE_MIN },
+            Step::AwaitSender(self.flow),
+        ]);
+        if can_move && self.random.random() {
+            self.steps.push(Step::MovePeer { by, peer });
+        } else {
+            let reopen = self.close();
+            self.steps.push(reopen);
+        }
     }
 
     /// A send overlaps the call that closes.
