@@ -13,8 +13,10 @@
 //! `RAFTRING_STRESS_SECONDS` is the duration of the long test. `RAFTRING_STRESS_SEEDS=17..18` selects its seeds: it runs each once,
 //! or repeats them if the duration is set too.
 
+mod application;
+mod busy_branch;
 mod coverage;
-mod engine;
+mod engines;
 mod flow;
 mod history;
 mod losses;
@@ -26,6 +28,7 @@ mod proxy;
 mod requests;
 mod run;
 mod schedules;
+mod senders;
 mod world;
 
 use std::ops::Range;

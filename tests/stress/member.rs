@@ -11,7 +11,8 @@ use raftring::{
 };
 use seccompiler::{BpfProgram, SeccompAction, SeccompFilter};
 
-use crate::engine::{Application, Command, OnCores};
+use crate::application::{Application, Command};
+use crate::engines::OnCores;
 use crate::history::tick;
 use crate::plan::{EngineKind, Id};
 use crate::world::{Stalled, World};
@@ -133,10 +134,8 @@ fn config(application: &Application, address: SocketAddr, tls: Option<&Tls>) -> 
     if setup.compresses {
         config.compression = Compression::All;
     }
-    if setup.has_small_queues {
-        config.lane_messages_max = 64;
-        config.lane_bytes_max = 1 << 20;
-    }
+    config.lane_messages_max = setup.queued_messages_max();
+    config.lane_bytes_max = setup.queued_bytes_max();
     application.world.setup.timeouts.apply(&mut config);
     let world = Arc::clone(&application.world);
     config.observer = Arc::new(move |event: &Event| match event {

@@ -249,6 +249,14 @@ impl Setup {
 }
 
 impl MemberSetup {
+    pub(crate) const fn queued_messages_max(self) -> usize {
+        if self.has_small_queues { 64 } else { 1_024 }
+    }
+
+    pub(crate) const fn queued_bytes_max(self) -> usize {
+        if self.has_small_queues { 1 << 20 } else { 64 << 20 }
+    }
+
     fn draw(id: Id, random: &mut SmallRng) -> Self {
         use EngineKind::{BusySelect, OnCores, Thread, Tokio};
         Self {

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use raftring::{Fault, Injection, Side, Tls};
 use raftring_testkit::own_host;
 
-use crate::engine::Command;
+use crate::application::Command;
 use crate::flow::{Flow, Signal};
 use crate::history::{CloseKind, History, InjectedFault, NEVER, Span, tick};
 use crate::member::Member;

@@ -145,19 +145,19 @@ impl<'a> Episode<'a> {
     /// The queue fills while it waits for the peer's first link. No connection closes, and the sender must still get `Room`.
     fn close_before_first_link(&mut self, can_move: bool) {
         let FlowId { from: by, to: peer, .. } = self.flow;
+        let count = self.setup.member(by).queued_messages_max() + 10;
         self.steps.extend([
             Step::RemovePeer { by, peer },
             Step::Sleep(ms(20)),
             Step::Congest(by, peer, ms(300)),
             Step::AddPeer { by, peer },
-            Step::Send { flow: self.flow, count: 4_200, size: SIZE_MIN },
+            Step::Send { flow: self.flow, count, size: SIZE_MIN },
             Step::AwaitSender(self.flow),
         ]);
-        if can_move && self.random.random() {
-            self.steps.push(Step::MovePeer { by, peer });
-        } else {
-            let reopen = self.close();
-            self.steps.push(reopen);
+        match self.random.random_range(0..4) {
+            0 => self.steps.extend([Step::Stop(by, Stopper::OneThread), Step::Restart(by)]),
+            1 if can_move => self.steps.push(Step::MovePeer { by, peer }),
+            _ => self.steps.extend([Step::RemovePeer { by, peer }, Step::AddPeer { by, peer }]),
         }
     }
 

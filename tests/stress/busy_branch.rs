@@ -1,0 +1,62 @@
+//! Checks that `TokioInputs::receive` is fair in a `select!`, by counting the items that pass it.
+
+use std::future::ready;
+use std::time::Duration;
+
+use raftring::{Input, TokioInputs};
+
+use crate::application::{Application, Command};
+use crate::plan::ms;
+
+/// A slow item of the busy branch lasts longer than the time after which `receive` yields.
+const SLOW_ITEM_TIME: Duration = ms(12);
+
+/// A biased `select!` lets no item of its second branch pass a ready channel. `receive` may also yield to the runtime.
+const OVERTAKING_ITEMS_MAX: usize = 8;
+
+/// The second branch of a `select!`, like a channel of client writes that never runs empty.
+#[derive(Default)]
+pub(crate) struct BusyBranch {
+    /// A [`Command::Marker`] waits for the engine.
+    has_marker: bool,
+    /// The items that have passed since the last input, although the marker was waiting.
+    overtaking_items: usize,
+}
+
+impl BusyBranch {
+    /// Returns an input, or handles one item and returns `None`.
+    pub(crate) async fn select(
+        &mut self,
+        application: &Application,
+        inputs: &mut TokioInputs<Command>,
+    ) -> Option<Input<Command>> {
+        let input = tokio::select! {
+            biased;
+            input = inputs.receive() => Some(input),
+            () = ready(()) => None,
+        };
+        match &input {
+            Some(Input::Local(Command::Marker)) => {
+                *self = Self::default();
+                application.world.count("inputs beside a busy branch");
+            }
+            Some(_) => self.overtaking_items = 0,
+            None => self.handle_item(application, inputs).await,
+        }
+        input
+    }
+
+    async fn handle_item(&mut self, application: &Application, inputs: &mut TokioInputs<Command>) {
+        self.overtaking_items += usize::from(self.has_marker);
+        if self.overtaking_items == OVERTAKING_ITEMS_MAX + 1 {
+            let details =
+                format!("{} items pass an input of {}", self.overtaking_items, application.setup.id);
+            application.world.violate("`receive` does not starve in a `select!`", details);
+        }
+        let is_slow = application.take_slow_item();
+        if is_slow && !self.has_marker {
+            self.has_marker = inputs.sender().try_send(Command::Marker).is_ok();
+        }
+        tokio::time::sleep(if is_slow { SLOW_ITEM_TIME } else { ms(1) }).await;
+    }
+}
