@@ -3,7 +3,7 @@
 use std::future::ready;
 use std::time::Duration;
 
-use raftring::{Input, TokioInputs};
+use raftring::{Input, InputSender, TokioInputs};
 
 use crate::application::{Application, Command};
 use crate::plan::ms;
@@ -41,12 +41,12 @@ impl BusyBranch {
                 application.world.count("inputs beside a busy branch");
             }
             Some(_) => self.overtaking_items = 0,
-            None => self.handle_item(application, inputs).await,
+            None => self.handle_item(application, inputs.sender()).await,
         }
         input
     }
 
-    async fn handle_item(&mut self, application: &Application, inputs: &mut TokioInputs<Command>) {
+    async fn handle_item(&mut self, application: &Application, commands: InputSender<Command>) {
         self.overtaking_items += usize::from(self.has_marker);
         if self.overtaking_items == OVERTAKING_ITEMS_MAX + 1 {
             let details =
@@ -55,7 +55,7 @@ impl BusyBranch {
         }
         let is_slow = application.take_slow_item();
         if is_slow && !self.has_marker {
-            self.has_marker = inputs.sender().try_send(Command::Marker).is_ok();
+            self.has_marker = commands.try_send(Command::Marker).is_ok();
         }
         tokio::time::sleep(if is_slow { SLOW_ITEM_TIME } else { ms(1) }).await;
     }
