@@ -208,17 +208,15 @@ fn restart(world: &mut World, member: usize) {
     }
     if fault.is_none() {
         close(world, member, None);
-    } else {
-        // The ledger learns what was not sent.
-        node.expect_closes(|_| true);
-        node.transport().stop();
-        for _ in 0..3 {
-            world.on_core(member, || ());
-        }
     }
     for end in node.open_ends() {
         end.with_pipe(|pipe| pipe.is_abandoned = true);
         end.hang_up();
+    }
+    // The ledger learns what a process that dies has not sent or delivered.
+    let stop = node.transport().stop();
+    while !stop.is_complete() {
+        world.on_core(member, || ());
     }
     if let Some(engine) = &node.engine {
         engine.finish();

@@ -134,6 +134,15 @@ impl Inbox {
         }
     }
 
+    /// `stable` is decoded up to `at`. Its complete frames leave the budget now, because the application may keep them waiting.
+    #[inline]
+    pub(in crate::proto) fn release_decoded(&mut self, stable: &Stable, at: usize, kept: usize) {
+        if !self.share.is_empty() && stable.sealed.is_some() {
+            // If the rest does not fit into the common budget, it keeps the large-frame slot.
+            let _ = self.count(stable.body.len() - at, kept);
+        }
+    }
+
     /// Makes room for the next read. The next unit needs `need` bytes, and the decoder keeps `kept` bytes of
     /// an incomplete frame. Memory grows with the bytes received, not with the declared length: to at most
     /// twice what is held, until that is [`COPIED_BYTES_MAX`].

@@ -131,15 +131,22 @@ fn urgent_messages_wait_at_their_sender_for_any_time() {
 
 #[test]
 pub(super) fn two_huge_messages_arrive_one_after_the_other() {
-    let world = connected(Plan { has_third_member: true, socket_bytes_max: Some(4 << 20), ..engines() });
+    let world = connected(Plan { has_third_member: true, socket_bytes_max: None, ..engines() });
+    // The message that waits for the engine does not keep the memory for large frames.
+    set_appetite(|_, topic| topic != BULK);
     for from in [0, 2] {
-        assert_eq!(world.send(from, &[1], BULK, 1, 65 << 20), 1);
+        world.written(from, 1, StreamKind::Msgapp).expect("it is up").inject(Fault::Pause(ms(10)));
+        assert_eq!([65 << 20, 0].map(|bytes| world.send(from, &[1], BULK, 1, bytes)), [1, 1]);
     }
     world.send(0, &[1], URGENT, 1, 0);
     world.run_for(us(100));
-    assert_eq!([URGENT, BULK].map(delivered), [1, 0]);
+    assert_eq!(delivered(URGENT), 1);
+    world.run_for(ms(1_000));
+    let ends = world.connections().expect("they are up");
+    assert!(ends.iter().all(|end| end.with_pipe(|pipe| pipe.unacked < 1 << 20)), "both have arrived");
+    set_appetite(|_, _| true);
     settle(&world);
-    assert_eq!(delivered(BULK), 2);
+    assert_eq!(delivered(BULK), 4);
 }
 
 #[test]

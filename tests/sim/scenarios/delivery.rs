@@ -137,10 +137,12 @@ pub(super) fn a_removed_peer_delivers_nothing_more() {
     world.send(0, &[1], APPEND, 100, 0);
     world.run_for(ms(10));
     world.nodes[1].expect_closes(|_| true);
-    drop(world.nodes[1].transport().remove_peer(IDS[0]));
     take_all();
+    // The core reads this vote after the call, and before it learns of the removal.
+    world.send(0, &[1], VOTE, 1, 0);
+    world.on_core(1, || drop(world.nodes[1].transport().remove_peer(IDS[0])));
     world.run_for(ms(100));
-    assert_eq!([delivered(APPEND), rejected(RejectReason::Stopped)], [0, 100]);
+    assert_eq!([delivered(APPEND), delivered(VOTE), rejected(RejectReason::Stopped)], [0, 0, 101]);
 }
 
 #[test]
