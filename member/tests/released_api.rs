@@ -1,5 +1,5 @@
-//! The public items of `raftring-member` in releases 03b039b, 0.3.0, 0.4.0, 0.5.0 and 0.6.0. They are pinned if this test compiles.
-//! Change it only by adding.
+//! The public items of `raftring-member` in releases 03b039b, 0.3.0, 0.4.0, 0.5.0, 0.6.0 and 0.7.0. They are pinned if this test
+//! compiles. Change it only by adding.
 #![allow(dead_code, deprecated, reason = "nothing here runs, and released names keep working")]
 
 #[macro_use]
@@ -10,6 +10,8 @@ mod released;
 mod added_in_0_5;
 #[path = "released_api/added_in_0_6.rs"]
 mod added_in_0_6;
+#[path = "released_api/added_in_0_7.rs"]
+mod added_in_0_7;
 #[path = "released_api/errors_as_data.rs"]
 mod errors_as_data;
 

@@ -40,6 +40,8 @@ mod released_0_4;
 mod released_0_5;
 #[cfg(test)]
 mod released_0_6;
+#[cfg(test)]
+mod released_0_7;
 pub(crate) mod root_group;
 pub(crate) mod root_state;
 pub(crate) mod router;

@@ -21,6 +21,8 @@ mod released_0_5;
 #[cfg(test)]
 mod released_0_6;
 #[cfg(test)]
+mod released_0_7;
+#[cfg(test)]
 mod released_versions;
 pub(crate) mod report;
 pub(crate) mod version;

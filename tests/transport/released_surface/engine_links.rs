@@ -22,8 +22,10 @@ const HELLO_OF_SERVER: &[u8] = b"\x18\0\0\0\0\0\0\0\x05\0\0\0\0\0\0\0\x01\0\0\0\
 /// Release 0.5.0 sends this hello, and so does a transport for Raft messages.
 const HELLO_WITHOUT_ENGINE: &[u8] = b"\x18\0\0\0\0\0\0\0\x05\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0";
 
+pub(super) const HEARTBEAT: &[u8] = b"\0\0\0\0\x04\0\0\0";
+
 /// The path at which member 2 dials the link of each priority.
-const LINKS: [(Priority, &str); 2] =
+pub(super) const LINKS: [(Priority, &str); 2] =
     [(Priority::Urgent, "/raft/stream/message/2"), (Priority::Bulk, "/raft/stream/msgapp/2")];
 
 const FRAMES: [(Priority, &[u8], &[u8]); 4] = [
@@ -34,17 +36,22 @@ const FRAMES: [(Priority, &[u8], &[u8]); 4] = [
 ];
 
 /// Member 1, whose only peer is member 2.
-struct Node {
-    transport: StopOnDrop,
-    received: Receiver<(MemberId, Priority, Bytes)>,
+pub(super) struct Node {
+    pub(super) transport: StopOnDrop,
+    pub(super) received: Receiver<(MemberId, Priority, Bytes)>,
 }
 
 impl Node {
-    fn start(cores: &Cores, peer_url: String) -> Self {
+    pub(super) fn start(cores: &Cores, peer_url: String) -> Self {
+        Self::start_with(cores, peer_url, |_| ())
+    }
+
+    pub(super) fn start_with(cores: &Cores, peer_url: String, adjust: impl FnOnce(&mut Config)) -> Self {
         let mut config = Config::new(1, CLUSTER);
         disable_timeouts(&mut config);
         config.listen = Listen::Address(([127, 0, 0, 1], 0).into());
         config.probe_interval = None;
+        adjust(&mut config);
         let (inbox, received) = mpsc::channel();
         let receive = move |from: MemberId, priority: Priority, messages: &[Bytes]| {
             messages.iter().take_while(|&bytes| inbox.send((from, priority, bytes.clone())).is_ok()).count()
@@ -55,7 +62,7 @@ impl Node {
     }
 
     /// Checks each frame of this priority in both directions.
-    fn exchange_frames(&self, link: &mut TcpStream, priority: Priority) {
+    pub(super) fn exchange_frames(&self, link: &mut TcpStream, priority: Priority) {
         assert_eq!(self.transport.until_linked(2, priority.into()).wait(PATIENCE), Ok(()));
         for (_, message, frame) in FRAMES.into_iter().filter(|(of_frame, ..)| *of_frame == priority) {
             assert_eq!(self.transport.send_bytes(2, priority, message), Ok(()));
@@ -66,20 +73,24 @@ impl Node {
     }
 }
 
-fn cores() -> Cores {
+pub(super) fn cores() -> Cores {
     Cores::start(&CoresConfig::unpinned(1)).expect("a core")
 }
 
+pub(super) fn read_any_frame(link: &mut impl Read) -> Vec<u8> {
+    let mut head = [0; 8];
+    link.read_exact(&mut head).expect("the head of a frame");
+    let mut body = vec![0; u32::from_le_bytes([head[0], head[1], head[2], head[3]]) as usize];
+    link.read_exact(&mut body).expect("the body of a frame");
+    [&head[..], &body].concat()
+}
+
 /// Returns the next frame that is no heartbeat.
-fn read_frame(link: &mut TcpStream) -> Vec<u8> {
-    const HEARTBEAT: u8 = 4;
+pub(super) fn read_frame(link: &mut TcpStream) -> Vec<u8> {
     loop {
-        let mut head = [0; 8];
-        link.read_exact(&mut head).expect("the head of a frame");
-        let mut body = vec![0; u32::from_le_bytes([head[0], head[1], head[2], head[3]]) as usize];
-        link.read_exact(&mut body).expect("the body of a frame");
-        if head[4] != HEARTBEAT {
-            return [&head[..], &body].concat();
+        let frame = read_any_frame(link);
+        if frame != HEARTBEAT {
+            return frame;
         }
     }
 }
@@ -93,7 +104,7 @@ fn assert_hello(found: &[u8], released: &[u8]) {
 }
 
 /// Opens a link as member 2. Returns it with the hello of the server.
-fn dial(transport: &Transport, path: &str, hello: &[u8]) -> (TcpStream, Vec<u8>) {
+pub(super) fn dial(transport: &Transport, path: &str, hello: &[u8]) -> (TcpStream, Vec<u8>) {
     let mut link = connect(transport.local_addrs()[0]);
     let request = Request::stream(path).header("Connection", "raftring-link").text();
     link.write_all(request.as_bytes()).expect("the connection is open");

@@ -14,11 +14,16 @@
 //! | `metrics.rs`, `metric_names.txt` | names, types and labels of metrics |
 //! | `engine.rs` | the feature `raft-rs` |
 //! | `engine_links.rs` | the hello and the frames of an engine's own messages, as bytes on a socket |
-//! | `api/` | every documented item of releases 03b039b to 0.6.0, with its signature |
+//! | `credits.rs`, `closing.rs`, `compression.rs` | what 0.7.0 has added to links and snapshots, as bytes on a socket |
+//! | `api/` | every documented item of releases 03b039b to 0.7.0, with its signature |
 #![allow(deprecated, reason = "names of the release keep working when there are better ones")]
 
 mod api;
+pub(crate) mod closing;
 mod cluster;
+#[cfg(feature = "zstd")]
+mod compression;
+mod credits;
 #[cfg(feature = "raft-rs-any-codec")]
 mod engine;
 mod engine_links;

@@ -16,6 +16,7 @@ mod released;
 mod released_0_4;
 mod released_0_5;
 mod released_0_6;
+mod released_0_7;
 mod repairs;
 mod sharded;
 mod shards;

@@ -16,8 +16,8 @@ use crate::released_0_4::{check, check_done, check_error};
 use crate::sharded::start_with;
 
 /// Three mock members with two spread shards. Shard 1 has no leader.
-struct Mocks {
-    site: Site,
+pub(crate) struct Mocks {
+    pub(crate) site: Site,
     /// The orders that any of the members has got.
     orders: Arc<Mutex<Vec<Value>>>,
     _servers: Vec<RouteServer>,
@@ -33,7 +33,7 @@ struct Mock {
 }
 
 impl Mocks {
-    fn start() -> Self {
+    pub(crate) fn start() -> Self {
         let mut site = Site::new();
         site.set("USER", "ada");
         let cores = Cores::start(&CoresConfig::unpinned(1)).expect("a core");

@@ -10,6 +10,7 @@ mod released;
 mod released_0_4;
 mod released_0_5;
 mod released_0_6;
+mod released_0_7;
 mod restores;
 mod shared_database;
 mod spread;

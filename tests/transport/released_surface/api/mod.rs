@@ -1,4 +1,4 @@
-//! The documented items of releases 03b039b to 0.6.0, but for the signatures that `handles.rs` has. This passes if it compiles.
+//! The documented items of releases 03b039b to 0.7.0, but for the signatures that `handles.rs` has. This passes if it compiles.
 #![allow(dead_code, reason = "nothing here runs")]
 
 #[macro_use]
@@ -9,6 +9,7 @@ mod added_in_0_3;
 mod added_in_0_4;
 mod added_in_0_5;
 mod added_in_0_6;
+mod added_in_0_7;
 mod data;
 mod enums;
 mod proto;
