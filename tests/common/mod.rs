@@ -325,7 +325,11 @@ pub fn resident_bytes() -> usize {
 
 /// The bytes that this transport has sent to all peers with compression: before it, and after it.
 pub fn compressed_bytes(transport: &raftring::Transport) -> [u64; 2] {
-    let text = transport.metrics_text();
+    compressed_bytes_in(&transport.metrics_text())
+}
+
+/// Like [`compressed_bytes`], for the text of a transport's metrics.
+pub fn compressed_bytes_in(text: &str) -> [u64; 2] {
     ["raftring_compression_input", "raftring_compression_output"].map(|name| {
         let lines = text.lines().filter(|line| line.starts_with(name));
         lines.filter_map(|line| line.rsplit(' ').next()?.parse::<u64>().ok()).sum()

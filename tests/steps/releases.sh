@@ -1,12 +1,12 @@
 # Rolling upgrades: programs built from earlier releases run beside today's.
 
-# The tests that need a real build of a release before 0.6.0. Only the step `old_upgrades` runs them.
-old_upgrades=(before_0_6:: upgrades::members_of_the_release)
+# The tests that need a real build of a release before 0.7.0. Only the step `old_upgrades` runs them.
+old_upgrades=(before_0_7:: upgrades::members_of_the_release)
 without_old_upgrades=(--skip "${old_upgrades[0]}" --skip "${old_upgrades[1]}")
 
-# The commit of 0.6.0. The programs of all releases join its workspace, so that they share their dependencies.
+# The commit of 0.7.0. The programs of all releases join its workspace, so that they share their dependencies.
 # tests/kit/src/release.rs has the same commits.
-latest_release=4b5b3497
+latest_release=576d24ff
 
 # unpack_release <commit>: puts its sources into $target/released/<commit>.
 unpack_release() {
@@ -59,7 +59,8 @@ add_release() {
 add_latest_release() {
     rm -rf "$target/released/$latest_release/programs"
     add_release "$latest_release" member/ctl/examples/released_server.rs &&
-        add_todays "$latest_release" engine tests/transport/rolling_upgrade/engine.rs &&
+        add_package "$latest_release" inputs "$PWD/tests/transport/rolling_upgrade/inputs.rs" \
+            'raftring = { workspace = true, features = ["zstd"] }' &&
         add_its_own "$latest_release" ctl member/ctl &&
         add_its_own "$latest_release" redis member/examples/redis
 }
@@ -75,11 +76,11 @@ build_programs() {
     sed -i -e 's|^members = \[$|members = ["programs/*",|' -e '/^\[profile\./,$d' "$manifest"
     sed -n '/^\[profile\./,$p' Cargo.toml >>"$manifest"
     step "programs of earlier releases" with CARGO_BUILD_BUILD_DIR="$target" RUSTC_WORKSPACE_WRAPPER="$(command -v env)" \
-        cargo build --manifest-path "$manifest" --target-dir "$target/released/target" "${unpublished_in_0_6[@]}" \
+        cargo build --manifest-path "$manifest" --target-dir "$target/released/target" "${unpublished[@]}" \
         --example 'released_*_*'
 }
 
-# Builds the programs of 0.6.0.
+# Builds the programs of 0.7.0.
 step_build_release() {
     add_latest_release && build_programs
 }
@@ -100,9 +101,9 @@ test_upgrades() {
     step "$1: the servers" with_few_threads test_unpublished --test redis --test cluster -- --ignored "${@:2}"
 }
 
-# Only the upgrades from 0.6.0. `--long` does not need this step.
+# Only the upgrades from 0.7.0. `--long` does not need this step.
 step_upgrades() {
-    step_build_release && test_upgrades "upgrades from 0.6.0" _0_6 "${without_old_upgrades[@]}"
+    step_build_release && test_upgrades "upgrades from 0.7.0" _0_7 "${without_old_upgrades[@]}"
 }
 
 # The raft server of the first release has its own target directory, because today's has the same name.
@@ -114,9 +115,13 @@ step_build_first_release() {
     export RAFTRING_RELEASED_SERVER=$source/target/debug/raft_server
 }
 
-# Builds the programs of 0.2.0 to 0.5.0 too.
+# Builds the programs of 0.2.0 to 0.6.0 too.
 step_build_old_releases() {
     add_latest_release &&
+        add_release 4b5b3497 member/ctl/examples/released_server.rs &&
+        add_todays 4b5b3497 engine tests/transport/rolling_upgrade/engine.rs &&
+        add_its_own 4b5b3497 ctl member/ctl &&
+        add_its_own 4b5b3497 redis member/examples/redis &&
         add_release 23462f7c member/ctl/examples/released_server.rs &&
         add_its_own 23462f7c ctl member/ctl &&
         add_its_own 23462f7c redis member/examples/redis &&
@@ -127,8 +132,8 @@ step_build_old_releases() {
         build_programs
 }
 
-# The upgrades from the releases before 0.6.0. `--all` has this step.
+# The upgrades from the releases before 0.7.0. `--all` has this step.
 step_old_upgrades() {
     step_build_first_release
-    step_build_old_releases && test_upgrades "upgrades from releases before 0.6.0" "${old_upgrades[@]}"
+    step_build_old_releases && test_upgrades "upgrades from releases before 0.7.0" "${old_upgrades[@]}"
 }

@@ -28,10 +28,8 @@ long_binaries=(--test upgrade --test processes)
 everything=(--workspace --no-default-features --features tls-ring)
 
 # Without a selection, cargo takes the published crates and the fixtures. These are all others.
-unpublished_in_0_6=("${everything[@]}" --features raftring-member-load/spread)
-unpublished_in_0_6+=("${published[@]/#/--exclude=}" --exclude=raftring-testkit)
-# The workspace of 0.6.0, in which `build_programs` builds, lacks this feature.
-unpublished=("${unpublished_in_0_6[@]}" --features raftring-perf/zstd)
+unpublished=("${everything[@]}" --features "raftring-member-load/spread,raftring-perf/zstd")
+unpublished+=("${published[@]/#/--exclude=}" --exclude=raftring-testkit)
 
 # Prints the arguments that leave out the long tests of other steps.
 skips() {

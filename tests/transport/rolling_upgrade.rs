@@ -3,6 +3,8 @@
 
 mod echo;
 mod engine;
+#[cfg(feature = "zstd")]
+mod inputs;
 mod links;
 
 use std::io::{Read, Write};

@@ -1,10 +1,10 @@
 //! Members of a release and today's in one cluster, under writes at every member: `tests/run.sh upgrades old_upgrades`.
 
-mod before_0_6;
+mod before_0_7;
 mod cluster;
 mod operations;
 mod output;
-mod released_0_6;
+mod released_0_7;
 mod rolling;
 
 use raftring_testkit::example;

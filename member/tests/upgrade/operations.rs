@@ -172,3 +172,19 @@ pub(crate) fn check_repaired(cluster: &mut Cluster, ctl: &Ctl, noise: &str) {
     check_status(ctl, &cluster.urls[..3]);
     assert_eq!([0, 1, 2].map(|at| cluster.ask(at, "noise 1")), [noise; 3]);
 }
+
+/// Goal: today's members find the mark in the files of the release, because no member of that release runs and no check is repeated.
+pub(crate) fn upgrade_with_a_marked_replica(cluster: &mut Cluster, old: &Build, new: &Build) {
+    let old_ctl = cluster.ctl(old);
+    mark_one_replica(cluster, &old_ctl);
+    // The check leaves the log of the shard, so that no start applies it again.
+    cluster.wait_for_snapshots();
+    cluster.kill_all();
+
+    cluster.launch_all(new);
+    let new_ctl = cluster.ctl(new);
+    wait_for_advice(cluster, &new_ctl);
+    wait_until("its member relays queries to a replica that is right", || cluster.ask(2, "noise 1") == "0");
+    rebuild(cluster, &new_ctl, 2, &[]);
+    check_repaired(cluster, &new_ctl, "0");
+}

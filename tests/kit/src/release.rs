@@ -1,6 +1,6 @@
 //! Real builds of releases, which `tests/steps/releases.sh` makes.
 //!
-//! CI builds only 0.6.0. A test that needs an earlier release belongs in a module named `before_0_6`.
+//! CI builds only 0.7.0. A test that needs an earlier release belongs in a module named `before_0_7`.
 
 use std::env;
 use std::path::PathBuf;
@@ -18,14 +18,16 @@ pub const V0_4: &str = "a152860e";
 pub const V0_5: &str = "23462f7c";
 /// The commit of 0.6.0.
 pub const V0_6: &str = "4b5b3497";
+/// The commit of 0.7.0.
+pub const V0_7: &str = "576d24ff";
 
-/// Returns a program of a release: `echo`, `engine`, `member` or `redis`. If it is not built, the test is reported as skipped.
+/// Returns a program of a release: `echo`, `engine`, `inputs`, `member` or `redis`. If it is not built, the test is reported as skipped.
 #[track_caller]
 pub fn program(name: &str, commit: &str) -> Option<PathBuf> {
     let programs = env::var_os("RAFTRING_RELEASED_PROGRAMS").map(PathBuf::from);
     let path = programs.map(|it| it.join(format!("released_{name}_{commit}"))).filter(|path| path.exists());
     if path.is_none() {
-        let step = if commit == V0_6 { "upgrades" } else { "old_upgrades" };
+        let step = if commit == V0_7 { "upgrades" } else { "old_upgrades" };
         skip(Need::Release, format!("no program of {commit}; `tests/run.sh {step}` builds it"));
     }
     path

@@ -11,11 +11,10 @@ use raftring::{
     Compression, Cores, CoresConfig, FileSource, Group, MemberId, Priority, Responder, SendError,
     SnapshotFolder, StopOnDrop, StreamKind, Transport,
 };
-use raftring_testkit::release::{self, V0_6};
+use raftring_testkit::release::{self, V0_7};
 use raftring_testkit::{PATIENCE, ProcessCluster, own_host, wait_until};
 
 use super::echo::{self, GROUP, Receiver, reversed};
-use super::engine;
 use crate::common::{app, compressed_bytes, normalised};
 
 /// Today's transport, which checks what an [`echo`] sends back.
@@ -38,7 +37,7 @@ impl Checker {
         let (raft, messages) = receiver();
         let (replica, group_messages) = receiver();
         let mut config = echo::config(id);
-        // A release gets no compression, and its successor does.
+        // A release before 0.7.0 gets no compression, and its successor does.
         config.compression = if cfg!(feature = "zstd") { Compression::All } else { Compression::Off };
         config.requests = Some(Arc::new(|_: MemberId, body: Bytes, responder: Responder| {
             responder.respond([&body[..], b"!"].concat());
@@ -116,46 +115,102 @@ fn assert_echoed(sent: &[Message], received: &mpsc::Receiver<Message>) {
 
 #[test]
 #[ignore = "long"]
-fn a_member_of_0_6_0_is_upgraded_beside_todays() {
-    upgrade_from(V0_6);
+fn a_member_of_0_7_0_is_upgraded_beside_todays() {
+    upgrade_from(V0_7);
 }
 
-/// Goal: each message passes from today's `send_bytes` to the engine of the release, and from its `send_bytes` to today's engine.
+/// Goal: each release grants the credits that the other needs, expands what the other compresses, and confirms an orderly close.
+#[cfg(feature = "zstd")]
 #[test]
 #[ignore = "long"]
-fn an_engine_of_0_6_0_exchanges_bytes_with_todays() {
-    let Some(program) = release::program("engine", V0_6) else { return };
+fn the_inputs_of_0_7_0_exchange_bytes_with_todays() {
+    use std::thread;
+    use std::time::Instant;
+
+    use raftring::Input;
+
+    use super::inputs;
+    use crate::common::compressed_bytes_in;
+    use crate::released_surface::closing::CLOSE_WAIT;
+
+    let Some(program) = release::program("inputs", V0_7) else { return };
     for (id, peer) in [(1, 2), (2, 1)] {
-        let (transport, received) = engine::start(id).expect("it starts");
+        let (peers, mut inputs) = inputs::start(id).expect("it starts");
+        let transport = peers.transport();
         let mut cluster = ProcessCluster::new(own_host());
-        launch_peer(&mut cluster, &program, &transport, peer);
+        launch_peer(&mut cluster, &program, transport, peer);
         for priority in [Priority::Urgent, Priority::Bulk] {
             assert_eq!(transport.until_linked(peer, priority.into()).wait(PATIENCE), Ok(()));
-            // Small messages are copied into a frame, and large ones are not.
-            let sent = [0, 1, 20, 2_048, 70_000, 1 << 20]
-                .map(|size| Bytes::from_iter((0..size).map(|at| (at % 251) as u8)));
-            for bytes in &sent {
-                assert_eq!(transport.send_bytes(peer, priority, bytes.clone()), Ok(()));
-            }
-            for bytes in sent {
-                let size = bytes.len();
-                let echoed = received.recv_timeout(PATIENCE).expect("it comes back");
-                assert!(echoed == (MemberId(peer), priority, bytes), "{priority:?}, {size} bytes");
+            // Together these messages exceed the first credit of 4 MiB.
+            for size in [0, 1, 20, 2_048, 70_000].into_iter().chain([1 << 20; 6]) {
+                let sent = Bytes::from_iter((0..size).map(|at| (at % 251) as u8));
+                assert_eq!(peers.try_send(peer, priority, sent.clone()), Ok(()));
+                let echoed = loop {
+                    match inputs.receive(Instant::now() + PATIENCE).expect("it comes back") {
+                        Input::Message { from, priority, bytes } => break (from, priority, bytes),
+                        Input::Connected { .. } | Input::Loss { .. } => {}
+                        input => panic!("{input:?}"),
+                    }
+                };
+                assert!(echoed == (MemberId(peer), priority, sent), "{priority:?}, {size} bytes");
             }
         }
+
+        // The thread that takes the inputs also reads the links.
+        let reader = thread::spawn(move || while !matches!(inputs.receive(None), Some(Input::Stopped)) {});
+        let response = transport.request(peer, StreamKind::Message, "", PATIENCE).expect("it is sent");
+        let metrics = String::from_utf8(response.wait().expect("its metrics").into()).expect("UTF-8");
+        for [before, after] in [compressed_bytes(transport), compressed_bytes_in(&metrics)] {
+            assert!(after < before / 2, "{before} bytes became {after}");
+        }
+
+        let began = Instant::now();
+        let stop = transport.stop();
+        assert!(stop.wait(PATIENCE));
+        assert!(stop.is_delivered() || began.elapsed() >= CLOSE_WAIT);
+        reader.join().expect("no panic");
     }
 }
 
 /// `tests/run.sh old_upgrades` runs these tests, and CI does not.
-mod before_0_6 {
-    use raftring_testkit::release::{V0_2, V0_3, V0_4, V0_5};
+mod before_0_7 {
+    use raftring::{Bytes, MemberId, Priority};
+    use raftring_testkit::release::{self, V0_2, V0_3, V0_4, V0_5, V0_6};
+    use raftring_testkit::{PATIENCE, ProcessCluster, own_host};
 
-    use super::upgrade_from;
+    use super::{launch_peer, upgrade_from};
+    use crate::rolling_upgrade::engine;
+
+    /// Goal: each message passes from today's `send_bytes` to the engine of the release, and from its `send_bytes` to today's engine.
+    #[test]
+    #[ignore = "long"]
+    fn an_engine_of_0_6_0_exchanges_bytes_with_todays() {
+        let Some(program) = release::program("engine", V0_6) else { return };
+        for (id, peer) in [(1, 2), (2, 1)] {
+            let (transport, received) = engine::start(id).expect("it starts");
+            let mut cluster = ProcessCluster::new(own_host());
+            launch_peer(&mut cluster, &program, &transport, peer);
+            for priority in [Priority::Urgent, Priority::Bulk] {
+                assert_eq!(transport.until_linked(peer, priority.into()).wait(PATIENCE), Ok(()));
+                // Small messages are copied into a frame, and large ones are not.
+                let sent = [0, 1, 20, 2_048, 70_000, 1 << 20]
+                    .map(|size| Bytes::from_iter((0..size).map(|at| (at % 251) as u8)));
+                for bytes in &sent {
+                    assert_eq!(transport.send_bytes(peer, priority, bytes.clone()), Ok(()));
+                }
+                for bytes in sent {
+                    let size = bytes.len();
+                    let echoed = received.recv_timeout(PATIENCE).expect("it comes back");
+                    assert!(echoed == (MemberId(peer), priority, bytes), "{priority:?}, {size} bytes");
+                }
+            }
+        }
+    }
 
     #[test]
     #[ignore = "long"]
     fn a_member_of_each_release_is_upgraded_beside_todays() {
-        for commit in [V0_2, V0_3, V0_4, V0_5] {
+        for commit in [V0_2, V0_3, V0_4, V0_5, V0_6] {
             println!("upgrade from {commit}");
             upgrade_from(commit);
         }
@@ -166,7 +221,7 @@ fn url_of(transport: &Transport) -> String {
     format!("http://{}", transport.local_addrs()[0])
 }
 
-/// Starts the program of [`echo`] or of [`engine`] as member 0 of `cluster`, and adds it to `transport` with the id `peer`.
+/// Starts the program of `echo.rs`, `engine.rs` or `inputs.rs` as member 0 of `cluster`, and adds it to `transport` with the id `peer`.
 fn launch_peer(cluster: &mut ProcessCluster, program: &Path, transport: &Transport, peer: u64) {
     let mut command = Command::new(program);
     command
@@ -185,7 +240,12 @@ fn upgrade_from(commit: &str) {
         let checker = Checker::start(id, peer, &cluster.path("checker"));
         launch_peer(&mut cluster, &program, &checker.transport, peer);
         checker.exchange(10);
-        assert_eq!(compressed_bytes(&checker.transport), [0, 0]);
+        let [before, after] = compressed_bytes(&checker.transport);
+        if commit == V0_7 && cfg!(feature = "zstd") {
+            assert!(after < before / 2, "{before} bytes became {after}");
+        } else {
+            assert_eq!([before, after], [0, 0]);
+        }
 
         cluster.kill(0);
         wait_until("the links are lost", || {

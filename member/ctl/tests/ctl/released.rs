@@ -3,7 +3,7 @@
 use std::io::{BufRead, BufReader};
 use std::process::Stdio;
 
-use raftring_testkit::release::{V0_6, program};
+use raftring_testkit::release::{V0_7, program};
 use raftring_testkit::{Process, wait_for};
 
 use crate::fixtures::Site;
@@ -27,15 +27,15 @@ fn list_compare_and_recover_a_directory(commit: &str) {
 
 #[test]
 #[ignore = "long"]
-fn the_directory_of_0_6_0_is_listed_compared_and_recovered() {
-    list_compare_and_recover_a_directory(V0_6);
+fn the_directory_of_0_7_0_is_listed_compared_and_recovered() {
+    list_compare_and_recover_a_directory(V0_7);
 }
 
 /// `tests/run.sh old_upgrades` runs these tests, and CI does not.
-mod before_0_6 {
+mod before_0_7 {
     use std::process::Stdio;
 
-    use raftring_testkit::release::{V0_2, V0_3, V0_4, V0_5, program};
+    use raftring_testkit::release::{V0_2, V0_3, V0_4, V0_5, V0_6, program};
     use raftring_testkit::{Process, wait_for};
     use serde_json::{Value, json};
 
@@ -45,7 +45,7 @@ mod before_0_6 {
     #[test]
     #[ignore = "long"]
     fn the_directory_of_each_release_is_listed_compared_and_recovered() {
-        for commit in [V0_2, V0_3, V0_4, V0_5] {
+        for commit in [V0_2, V0_3, V0_4, V0_5, V0_6] {
             list_compare_and_recover_a_directory(commit);
         }
     }

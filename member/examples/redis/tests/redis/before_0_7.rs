@@ -1,14 +1,21 @@
-//! A real build of 0.5.0 beside today's: `tests/run.sh old_upgrades`.
+//! Real builds of 0.5.0 and 0.6.0 beside today's: `tests/run.sh old_upgrades`.
 
 use std::time::Duration;
 use std::{fs, thread};
 
-use raftring_testkit::release::V0_5;
+use raftring_testkit::release::{V0_5, V0_6};
 use raftring_testkit::{Ctl, wait_for, wait_until};
 
 use crate::cluster::Cluster;
 use crate::mixed::{Kept, Mixed, builds, directories, key_of, read_database};
+use crate::released_0_7::upgrade_all_and_roll_one_back;
 use crate::resources::{Volume, fill};
+
+#[test]
+#[ignore = "long"]
+fn the_trees_and_the_history_of_0_6_0_open_whole_and_a_member_is_rolled_back() {
+    upgrade_all_and_roll_one_back(V0_6);
+}
 
 /// Goal: no sweep of either release deletes rows of a replica that runs, or that either release has rebuilt.
 #[test]

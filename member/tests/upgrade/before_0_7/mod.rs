@@ -1,8 +1,9 @@
-//! Real builds of 0.2.0 to 0.5.0 beside today's: `tests/run.sh old_upgrades`. CI has only the fixtures of these releases.
+//! Real builds of 0.2.0 to 0.6.0 beside today's: `tests/run.sh old_upgrades`. CI has only the fixtures of these releases.
 
 mod before_0_4;
 mod released_0_4;
 mod released_0_5;
+mod released_0_6;
 mod shard_formats;
 
 use raftring_testkit::release::{V0_2, V0_3, V0_4, V0_5};

@@ -1,15 +1,19 @@
-//! A real build of 0.6.0 beside today's: `tests/run.sh upgrades`. Change this test only by adding.
+//! A real build of 0.7.0 beside today's: `tests/run.sh upgrades`. Change this test only by adding.
 
-use raftring_testkit::release::V0_6;
+use raftring_testkit::release::V0_7;
 use raftring_testkit::{wait_for, wait_until};
 
 use crate::mixed::{Kept, Mixed, builds};
 
-/// Goal: no running member of 0.6.0 can make up for what today's code fails to read, and a member can go back with its directory.
 #[test]
 #[ignore = "long"]
 fn the_trees_and_the_history_open_whole_and_a_member_is_rolled_back() {
-    let Some((old, new)) = builds(V0_6) else { return };
+    upgrade_all_and_roll_one_back(V0_7);
+}
+
+/// Goal: no running member of the release can make up for what today's code fails to read, and a member can go back with its directory.
+pub(crate) fn upgrade_all_and_roll_one_back(commit: &str) {
+    let Some((old, new)) = builds(commit) else { return };
     let mut mixed = Mixed::start(&old, &[0, 1, 2], 2);
     mixed.check(0, &old);
     let replaced = mixed.rebuild(0, &old);
