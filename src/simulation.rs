@@ -16,9 +16,10 @@ use std::time::{Duration, Instant};
 use crate::buf::Pool;
 use crate::config::Config;
 use crate::cores::Cores;
-use crate::error::StartError;
 use crate::id::MemberId;
 use crate::inputs::intake::Intake;
+#[cfg(feature = "tokio")]
+use crate::inputs::task::{TokioInputs, flush};
 use crate::inputs::{Input, Inputs, Peers};
 use crate::net::conn::SocketHandle;
 use crate::peer::Peer;
@@ -66,19 +67,16 @@ impl Wake for Woken {
     }
 }
 
-fn start_intake<T: Send + 'static>(config: Config, cores: &Cores) -> Result<Intake<T>, StartError> {
-    Intake::start_with(config, |config, application| Transport::start_valid(config, cores, application))
+fn start_intake<T: Send + 'static>(config: Config, cores: &Cores) -> Intake<T> {
+    let start = |config, application| Transport::start_valid(config, cores, application);
+    Intake::start_with(config, start).expect("the settings are valid")
 }
 
 /// Also returns the task that flushes, which the caller polls.
 #[cfg(feature = "tokio")]
-pub fn start_task<T: Send + 'static>(
-    config: Config,
-    cores: &Cores,
-) -> (Peers, crate::TokioInputs<T>, BoxedTask) {
-    let (peers, inputs) =
-        crate::TokioInputs::new(start_intake(config, cores).expect("the settings are valid"), None);
-    (peers.clone(), inputs, Box::pin(crate::inputs::task::flush(peers)))
+pub fn start_task<T: Send + 'static>(config: Config, cores: &Cores) -> (Peers, TokioInputs<T>, BoxedTask) {
+    let (peers, inputs) = TokioInputs::new(start_intake(config, cores), None);
+    (peers.clone(), inputs, Box::pin(flush(peers)))
 }
 
 /// The steps of [`Inputs::receive`], between which the caller sleeps.
@@ -86,8 +84,7 @@ pub struct ThreadInputs<T>(pub Inputs<T>);
 
 impl<T: Send + 'static> ThreadInputs<T> {
     pub fn start(config: Config, cores: &Cores, waker: Waker) -> (Peers, Self) {
-        let (peers, mut inputs) =
-            Inputs::start_with(|| start_intake(config, cores)).expect("the settings are valid");
+        let (peers, mut inputs) = Inputs::new(start_intake(config, cores)).expect("an epoll opens");
         inputs.waker = waker;
         (peers, Self(inputs))
     }

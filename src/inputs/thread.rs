@@ -92,14 +92,11 @@ impl<T: Send + 'static> Inputs<T> {
     /// # Errors
     /// If a setting is invalid, the address cannot be bound, or the system refuses a resource.
     pub fn start(config: Config) -> Result<(Peers, Self), StartError> {
-        Self::start_with(|| Intake::start(config))
+        Self::new(Intake::start(config)?)
     }
 
-    pub(crate) fn start_with(
-        start: impl FnOnce() -> Result<Intake<T>, StartError>,
-    ) -> Result<(Peers, Self), StartError> {
+    pub(crate) fn new(intake: Intake<T>) -> Result<(Peers, Self), StartError> {
         let (links, bell) = Links::new().map_err(StartError::System)?;
-        let intake = start()?;
         let peers = intake.peers.clone();
         let waker = Waker::from(Arc::new(bell));
         let now = clock::now();

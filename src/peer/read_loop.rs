@@ -11,13 +11,10 @@ use super::established::{Established, Incoming};
 use super::lessor::Lessor;
 use super::offers::Offers;
 use super::writer::Writer;
-use crate::net::conn::SocketHandle;
 use crate::proto::codec::{Batch, StreamKind};
-use crate::proto::connection::{Retransmitting, Stall};
 use crate::proto::status::Action;
 use crate::proto::stream::{ReadError, Step, StreamReader};
 use crate::rules::Rule;
-use crate::runtime::clock;
 use crate::shared::receive::{Arrival, Receiver, Recipient, Signals};
 
 /// A frame for which the process has no memory asks for it this often.
@@ -37,7 +34,6 @@ pub(super) struct ReadLoop {
     receiver: RefCell<Option<Receiver>>,
     /// Set when a timeout has shut the connection down: the error that [`ReadLoop::read`] returns.
     timed_out: Cell<Option<ReadError>>,
-    stall: RefCell<Stall>,
 }
 
 impl ReadLoop {
@@ -55,7 +51,6 @@ impl ReadLoop {
             lessor: Lessor::new(peer, offers, kind),
             receiver: RefCell::default(),
             timed_out: Cell::default(),
-            stall: RefCell::default(),
         }
     }
 
@@ -80,27 +75,10 @@ impl ReadLoop {
         error.map(|error| self.time_out(error)).is_some()
     }
 
-    fn time_out(&self, error: ReadError) {
+    /// The caller shuts the connection down.
+    pub(super) fn time_out(&self, error: ReadError) {
         self.timed_out.set(Some(error));
         self.peer.waits.recheck();
-    }
-
-    pub(super) fn is_retransmitting(&self) -> bool {
-        self.stall.borrow().is_retransmitting()
-    }
-
-    /// For a link. Returns true if it has [stalled](Stall): dial a second connection, and call [`ReadLoop::end_trial`].
-    pub(super) fn begins_trial(&self, state: Option<Retransmitting>) -> bool {
-        !self.peer.is_stopping() && self.stall.borrow_mut().poll_trial(clock::now(), state)
-    }
-
-    /// Closes the link if it is dead. The usual dial then replaces it.
-    pub(super) fn end_trial(&self, link: &SocketHandle, is_connected: bool, state: Option<Retransmitting>) {
-        let is_dead = self.stall.borrow_mut().handle_trial(clock::now(), is_connected, state);
-        if is_dead && !link.is_shut_down() {
-            self.time_out(ReadError::Unacknowledged);
-            link.shutdown();
-        }
     }
 
     /// The core has not run for `pause`.
@@ -129,7 +107,6 @@ impl ReadLoop {
         )));
         drop(rest);
         self.timed_out.set(None);
-        self.stall.borrow_mut().begin_connection();
         peer.note_reading(self.kind);
 
         let ended = peer.transport.core.guarded(self.read_loop(&mut from, link.is_some())).await;

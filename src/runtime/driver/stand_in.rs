@@ -65,29 +65,20 @@ pub(crate) fn random() -> u64 {
 
 /// What carries the bytes of a socket, if the kernel does not.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct StandIn(#[cfg(feature = "test-support")] Option<Arc<dyn SimulatedSocket>>);
+pub(crate) struct StandIn(Option<Arc<dyn SimulatedSocket>>);
 
 impl StandIn {
     #[inline]
     pub(crate) fn get(&self) -> Option<&dyn SimulatedSocket> {
-        #[cfg(feature = "test-support")]
-        return self.0.as_deref();
-        #[cfg(not(feature = "test-support"))]
-        None
+        if cfg!(feature = "test-support") { self.0.as_deref() } else { None }
     }
 }
 
 impl Socket {
     /// Its descriptor is that of an unconnected socket, which takes all options, and which epoll always reports as ready.
-    pub(crate) fn simulated(
-        #[cfg_attr(not(feature = "test-support"), expect(unused_variables))] socket: Arc<dyn SimulatedSocket>,
-    ) -> io::Result<Self> {
+    pub(crate) fn simulated(socket: Arc<dyn SimulatedSocket>) -> io::Result<Self> {
         let unconnected = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None)?;
-        let stand_in = StandIn(
-            #[cfg(feature = "test-support")]
-            Some(socket),
-        );
-        Ok(Self { socket: unconnected.into(), stand_in })
+        Ok(Self { socket: unconnected.into(), stand_in: StandIn(Some(socket)) })
     }
 
     /// Waits until a simulated socket is readable or writable.

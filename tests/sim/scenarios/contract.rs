@@ -130,7 +130,7 @@ fn urgent_messages_wait_at_their_sender_for_any_time() {
 }
 
 #[test]
-pub(super) fn two_huge_messages_arrive_one_after_the_other() {
+fn two_huge_messages_arrive_one_after_the_other() {
     let world = connected(Plan { has_third_member: true, socket_bytes_max: None, ..engines() });
     // The message that waits for the engine does not keep the memory for large frames.
     set_appetite(|_, topic| topic != BULK);
@@ -150,7 +150,7 @@ pub(super) fn two_huge_messages_arrive_one_after_the_other() {
 }
 
 #[test]
-fn a_dead_peer_is_noticed_while_its_huge_message_waits_for_that_of_a_slow_one() {
+pub(super) fn a_dead_peer_is_noticed_while_its_huge_message_waits_for_that_of_a_slow_one() {
     let world = connected(Plan { has_third_member: true, socket_bytes_max: Some(4 << 20), ..engines() });
     let slow = world.written(2, 1, StreamKind::Msgapp).expect("it is up");
     world.send(2, &[1], BULK, 1, 65 << 20);
@@ -214,9 +214,10 @@ pub(super) fn links_that_die_in_silence_are_replaced_within_a_second() {
 #[test]
 pub(super) fn a_link_survives_an_outage() {
     let world = connected(engines());
-    written(&world, StreamKind::Msgapp).inject(Fault::Pause(ms(3_000)));
+    // The second connection times out before this ends.
+    written(&world, StreamKind::Msgapp).inject(Fault::Pause(ms(4_000)));
     world.send(0, &[1], BULK, 1, 0);
-    world.run_for(ms(3_000));
+    world.run_for(ms(4_000));
     settle(&world);
     assert_eq!(delivered(BULK), 1);
 }

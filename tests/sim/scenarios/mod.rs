@@ -67,7 +67,7 @@ noticed_by! {
     UrgentLinkHasCredits => contract::a_dead_peer_is_noticed_while_its_messages_wait,
     HeldLinkFollowsSilence => contract::a_dead_peer_is_noticed_while_its_messages_wait,
     HeldLinkEndsWithWriter => contract::a_broken_link_is_replaced_while_its_messages_wait,
-    FrameWaitsForRoom => contract::two_huge_messages_arrive_one_after_the_other,
+    FrameWaitsForRoom => contract::a_dead_peer_is_noticed_while_its_huge_message_waits_for_that_of_a_slow_one,
     PeersKeepPartOfBudget => contract::a_peer_that_does_not_read_leaves_room_for_another,
     MessagesWaitForFirstLink => contract::the_first_messages_wait_for_the_first_link,
     StalledLinkHasTrial => contract::links_that_die_in_silence_are_replaced_within_a_second,
