@@ -90,7 +90,7 @@ impl Watch {
                 self.written.inspect(|written| written.with(|connection| connection.may_close = true));
                 ("silences", true)
             }
-            ReadError::Unacknowledged => ("dead links", end.is_cut()),
+            ReadError::Unacknowledged => ("dead links", end.was_cut_by_others()),
             ReadError::TooSlow => ("slow frames", false),
             _ => ("broken frames", false),
         };

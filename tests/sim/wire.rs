@@ -408,10 +408,12 @@ impl End {
 
     /// True if what this end writes may not arrive. It may not have noticed that yet.
     pub(crate) fn is_cut(self) -> bool {
+        self.was_cut_by_others() || self.with_pipe(|pipe| pipe.closes_at.is_some())
+    }
+
+    pub(crate) fn was_cut_by_others(self) -> bool {
         self.with(|it| {
-            it.is_reset
-                || it.pipes[self.side].vanishes
-                || it.pipes.iter().any(|pipe| pipe.closes_at.is_some())
+            it.is_reset || it.pipes[self.side].vanishes || it.pipes[1 - self.side].closes_at.is_some()
         })
     }
 

@@ -214,7 +214,6 @@ pub(super) fn links_that_die_in_silence_are_replaced_within_a_second() {
 #[test]
 pub(super) fn a_link_survives_an_outage() {
     let world = connected(engines());
-    // The second connection times out before this ends.
     written(&world, StreamKind::Msgapp).inject(Fault::Pause(ms(4_000)));
     world.send(0, &[1], BULK, 1, 0);
     world.run_for(ms(4_000));
