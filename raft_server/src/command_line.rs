@@ -14,6 +14,7 @@ use clap::error::ContextKind;
 use clap::{Arg, ArgAction, Command, CommandFactory as _, Parser as _};
 
 use crate::flags::Flags;
+use crate::unexpected::without_argument;
 
 const PREFIX: &str = "ETCD_";
 
@@ -42,11 +43,13 @@ pub(crate) fn is_quoted(value: &str) -> bool {
 /// What is wrong with a variable.
 pub(crate) fn parse() -> Result<(Flags, Vec<String>)> {
     let variables = std::env::vars_os().filter(|(_, value)| !value.is_empty());
-    let args = arguments(std::env::args_os());
+    let as_given = Vec::from_iter(std::env::args_os());
+    let args = arguments(as_given.clone());
     let (from_environment, warnings) = from_environment(variables, &args)?;
     let mut all = args;
     all.splice(1..1, from_environment);
-    Ok((Flags::parse_from(all), warnings))
+    let flags = Flags::try_parse_from(all).unwrap_or_else(|error| without_argument(error, &as_given).exit());
+    Ok((flags, warnings))
 }
 
 /// Arguments in the one form that clap and Go read in the same way: `--name=value`.
@@ -160,13 +163,9 @@ pub(crate) fn go_bool(text: &str) -> Result<bool, String> {
 
 /// Says in one line why clap has refused the value of a flag. clap's own message has several lines, with hints for flags.
 fn describe_refused_value(error: &clap::Error) -> String {
-    let (Some(flag), Some(value)) =
-        (error.get(ContextKind::InvalidArg), error.get(ContextKind::InvalidValue))
-    else {
-        return error.kind().to_string();
-    };
+    let Some(flag) = error.get(ContextKind::InvalidArg) else { return error.kind().to_string() };
     let cause = error.source().map(|cause| format!(": {cause}")).unwrap_or_default();
-    format!("invalid value '{value}' for '{flag}'{cause}")
+    format!("invalid value for '{flag}'{cause}")
 }
 
 #[cfg(test)]
@@ -235,7 +234,7 @@ mod tests {
             assert!(refused.starts_with(name), "{refused}");
         }
         let refused = with_variables(&[("ETCD_CORES", "many")], &[]).expect_err("no number").to_string();
-        assert!(refused.starts_with("ETCD_CORES: invalid value 'many' for '--cores <"), "{refused}");
+        assert!(refused.starts_with("ETCD_CORES: invalid value for '--cores <"), "{refused}");
         assert!(refused.contains(">': ") && refused.lines().count() == 1, "{refused}");
     }
 }

@@ -33,6 +33,8 @@ mod server;
 mod snapshots;
 mod state;
 mod tls;
+#[path = "../../member/ctl/src/unexpected.rs"]
+mod unexpected;
 mod worker;
 
 use std::process::ExitCode;

@@ -1,12 +1,16 @@
 //! The command line. Comments of fields and variants are the help texts.
 
+use std::env;
+use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{Args, Parser, Subcommand, ValueEnum};
+use clap::error::ErrorKind;
+use clap::{Arg, Args, CommandFactory as _, Parser, Subcommand, ValueEnum};
 use jiff::{Span, SpanRelativeTo};
 
 use crate::part::Part;
+use crate::unexpected::without_argument;
 
 /// The members suspend replica moves for a year at most.
 const SUSPENSION_MAX: Duration = Duration::from_secs(365 * 86_400);
@@ -34,7 +38,45 @@ pub(crate) struct Cli {
     pub(crate) connection: Connection,
 }
 
-// A secret may begin with a hyphen, as a key's text does. The parser would otherwise print it as an unknown flag.
+impl Cli {
+    /// Parses the arguments of this process, or exits with a message that quotes none of them.
+    pub(crate) fn of_process() -> Self {
+        let arguments = Vec::from_iter(env::args_os());
+        refuse_flags_as_values(&arguments)
+            .and_then(|()| Self::try_parse_from(&arguments))
+            .unwrap_or_else(|error| without_argument(error, &arguments).exit())
+    }
+}
+
+/// A flag that takes values with a hyphen would take the next flag when a shell variable is empty. That flag's value, which may
+/// be a secret, would then count as a URL or a path.
+fn refuse_flags_as_values(arguments: &[OsString]) -> Result<(), clap::Error> {
+    let mut command = Cli::command();
+    // This adds --help and --version.
+    command.build();
+    let of_commands = command.get_subcommands().flat_map(clap::Command::get_arguments);
+    let flags = Vec::from_iter(command.get_arguments().chain(of_commands));
+    let find = |name: &str| flags.iter().find(|flag| has_name(flag, name));
+    for (argument, next) in arguments.iter().zip(arguments.iter().skip(1)) {
+        let name = argument.to_string_lossy();
+        let next = next.to_string_lossy();
+        let next_name = next.split_once('=').map_or(&*next, |(name, _)| name);
+        if find(&name).is_some_and(|flag| flag.is_allow_hyphen_values_set()) && find(next_name).is_some() {
+            let text =
+                format!("{name} needs a value, but the flag {next_name} follows it: is a variable empty?\n");
+            return Err(clap::Error::raw(ErrorKind::InvalidValue, text));
+        }
+    }
+    Ok(())
+}
+
+fn has_name(flag: &Arg, name: &str) -> bool {
+    let mut long_names = flag.get_long().into_iter().chain(flag.get_all_aliases().into_iter().flatten());
+    long_names.any(|long| name.strip_prefix("--") == Some(long))
+        || flag.get_short().is_some_and(|short| name == format!("-{short}"))
+}
+
+// A secret may begin with a hyphen, as a key's text does.
 #[derive(Args)]
 #[command(next_help_heading = "Connection")]
 pub(crate) struct Connection {
@@ -327,8 +369,6 @@ fn response_time(text: &str) -> Result<Duration, String> {
 
 #[cfg(test)]
 mod tests {
-    use clap::CommandFactory as _;
-
     use super::*;
 
     #[test]

@@ -42,13 +42,14 @@ mod snapshot;
 mod spread;
 mod status;
 mod survey;
+mod unexpected;
 mod urls;
 mod verdict;
 mod wait;
 
 use std::process::ExitCode;
 
-use clap::{CommandFactory as _, Parser as _};
+use clap::CommandFactory as _;
 #[cfg(test)]
 use raftring_member as library;
 use serde_json::json;
@@ -59,7 +60,7 @@ use crate::exit::Problem;
 use crate::output::Output;
 
 fn main() -> ExitCode {
-    let cli = Cli::parse();
+    let cli = Cli::of_process();
     interrupt::survive_file_size_limit();
     let out = Output::new(cli.json);
     let Err(Problem { exit, message, .. }) = run(cli, &out) else { return ExitCode::SUCCESS };

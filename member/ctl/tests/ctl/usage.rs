@@ -50,3 +50,36 @@ fn a_closed_pipe_changes_no_exit_code() {
         assert_eq!(Run::of(command.output().expect("it starts")).code, Some(code), "{arguments}");
     }
 }
+
+#[test]
+fn a_wrong_argument_is_named_by_its_position_and_not_quoted() {
+    let site = Site::new();
+    for (arguments, position) in [
+        ("s3cr3t", 1),
+        ("status s3cr3t", 2),
+        ("status --s3cr3t", 2),
+        ("remove --s3cr3t=1", 2),
+        ("status --json=s3cr3t", 2),
+        ("shards --sort s3cr3t", 3),
+        ("status --response-timeout s3cr3t", 3),
+        ("backup file --part s3cr3t", 4),
+    ] {
+        let text = site.expect(2, arguments);
+        has(&text, &format!("<argument {position}>"));
+        assert!(!text.contains("s3cr3t"), "{text}");
+    }
+    has(&site.expect(2, "status --jsno"), "--json");
+    has(&site.expect(2, "stats"), "status");
+}
+
+#[test]
+fn a_flag_is_never_the_value_of_another() {
+    let site = Site::new();
+    for flag in ["--token", "--token-file", "--cert", "--key", "--cacert"] {
+        for next in ["--key s3cr3t", "--token=s3cr3t", "-e s3cr3t", "--yes s3cr3t"] {
+            let text = site.expect(2, &format!("remove {flag} {next}"));
+            has(&text, &format!("{flag} needs a value"));
+            assert!(!text.contains("s3cr3t"), "{text}");
+        }
+    }
+}

@@ -50,9 +50,10 @@ async fn main() -> ExitCode {
             print!("{HELP}");
             Ok(())
         }
-        Some(argument) => {
-            let advice = "this program takes its settings from the environment: see --help";
-            Err(Failure::Config { setting: "argument", advice: format!("{argument:?}: {advice}") })
+        // The message does not quote the argument, which may be a secret.
+        Some(_) => {
+            let advice = "this program takes its settings from the environment: see --help".to_owned();
+            Err(Failure::Config { setting: "argument", advice })
         }
     };
     let Err(failure) = result else { return ExitCode::SUCCESS };

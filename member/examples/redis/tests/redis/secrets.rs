@@ -93,3 +93,17 @@ fn no_setting_or_flag_of_any_program_prints_a_secret() {
         }
     }
 }
+
+#[test]
+#[ignore = "long"]
+fn no_program_prints_an_argument_that_it_does_not_expect() {
+    let cluster = Cluster::new(1, 1);
+    for secret in keys().into_iter().chain(tokens()) {
+        let server = Command::new(built("raft_server", "-p raft_server"));
+        for mut command in members_and_ctl(&cluster).into_iter().chain([server]) {
+            refusal(command.arg(&secret));
+        }
+        let [.., mut ctl] = members_and_ctl(&cluster);
+        refusal(ctl.args(["--cert", "--key", &secret]));
+    }
+}
