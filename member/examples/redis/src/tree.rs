@@ -100,9 +100,25 @@ impl Shared {
     }
 }
 
+/// Closes the tables of a tree once it and its iterators are dropped. lsm-tree closes only the tables that it deletes itself, and
+/// a file that is open keeps its space after its deletion.
+struct TableCloser {
+    lsm: AnyTree,
+    files: Arc<DescriptorTable>,
+}
+
+impl Drop for TableCloser {
+    fn drop(&mut self) {
+        for table in self.lsm.current_version().iter_tables() {
+            self.files.remove_for_table(&(self.lsm.id(), table.id()).into());
+        }
+    }
+}
+
 /// One thread at a time writes. Others may flush and compact meanwhile.
 pub(crate) struct Tree {
     lsm: AnyTree,
+    closer: Arc<TableCloser>,
     versions: SequenceNumberCounter,
     /// The lock is held during a write, so that no memtable is sealed with half of one.
     head: Mutex<Head>,
@@ -148,6 +164,7 @@ impl Tree {
             _ => count_live_bytes(&lsm)?,
         };
         Ok(Self {
+            closer: Arc::new(TableCloser { lsm: lsm.clone(), files: Arc::clone(&shared.files) }),
             versions,
             head: Mutex::new(Head { applied, is_unsealed: false }),
             has_new_tables: true.into(),
@@ -171,7 +188,11 @@ impl Tree {
         &self,
         range: R,
     ) -> impl Iterator<Item = (Slice, Slice)> + Send + use<R> {
-        self.lsm.range(range, LATEST, None).map(|row| or_exit(row.into_inner()))
+        let closer = Arc::clone(&self.closer);
+        self.lsm.range(range, LATEST, None).map(move |row| {
+            let _tables_stay_open = &closer;
+            or_exit(row.into_inner())
+        })
     }
 
     /// Like `range`, but no later change shows. The iterator keeps only the present memtables and tables.

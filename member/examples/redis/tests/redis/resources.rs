@@ -2,13 +2,14 @@
 
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 use std::process::Command;
 use std::thread;
 
 use raftring_testkit::{Need, Process, eventually, skip};
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, files_in};
 
 const MIB: u64 = 1 << 20;
 
@@ -124,6 +125,14 @@ impl Volume {
         skip(Need::Mounts, "no tmpfs can be mounted here");
         None
     }
+
+    /// The space of the files that are deleted, but still open.
+    fn hidden_bytes(&self) -> u64 {
+        let volume = rustix::fs::statvfs(&self.0).expect("a volume");
+        let used = (volume.f_blocks - volume.f_bfree) * volume.f_frsize;
+        let in_files = files_in(&self.0).iter().flat_map(fs::metadata).map(|it| it.blocks() * 512).sum();
+        used.saturating_sub(in_files)
+    }
 }
 
 impl Drop for Volume {
@@ -173,6 +182,22 @@ fn a_full_volume_takes_deletions_and_then_frees_itself() {
         assert_eq!(cluster.exchange(0, &format!("DEL {key};")), ":1\r\n");
     }
     eventually(|| fill(&cluster, VOLUME_MIB / 8, "").is_ok());
+}
+
+#[test]
+#[ignore = "long"]
+fn replicas_that_leave_return_their_space() {
+    let mut cluster = Cluster::new(3, 4);
+    let Some(volume) = Volume::mount(cluster.directory(0), 1024) else { return };
+    cluster.start(&[0, 1, 2]);
+    assert_eq!(fill(&cluster, 16, ""), Ok(()));
+    cluster.ctl("snapshot");
+    // The digests open all tables.
+    cluster.ctl("check");
+    cluster.start(&[3]);
+    let trees = cluster.path("0/database/trees");
+    eventually(|| fs::read_dir(&trees).expect("a directory").count() < 4);
+    eventually(|| volume.hidden_bytes() < MIB);
 }
 
 #[test]
