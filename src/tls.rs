@@ -13,6 +13,8 @@ use crate::id::MemberId;
 
 /// A certificate with this organizational unit (OU) in its subject is read-only.
 pub(crate) const READ_ONLY_UNIT: &str = "raftring-read-only";
+pub(crate) const READ_ONLY_ADVICE: &str =
+    "a certificate has OU=raftring-read-only, and so cannot be a member's: issue one without that mark";
 
 /// What the certificate of a client says about it.
 #[derive(Default)]
@@ -205,6 +207,14 @@ pub struct TlsFileError {
     pub file: Option<PathBuf>,
     /// What is wrong, and what to do.
     pub advice: String,
+}
+
+impl TlsFileError {
+    /// False if another try may succeed, because the file may be missing or half written only for a while.
+    #[must_use]
+    pub fn is_permanent(&self) -> bool {
+        self.file.is_none() || self.advice == READ_ONLY_ADVICE
+    }
 }
 
 impl TlsError {

@@ -69,9 +69,9 @@ impl Vocabulary {
         let url = self.name("url");
         let listen = self.name("listen");
         Failure::Start(match error {
-            // A missing file may still appear, but no restart cures a wrong setting.
-            StartError::Tls(TlsFileError { setting, file: None, advice }) => {
-                return Failure::Config { setting, advice };
+            StartError::Tls(error) if error.is_permanent() => {
+                let file = error.file.map(|file| format!("{}: ", file.display())).unwrap_or_default();
+                return Failure::Config { setting: error.setting, advice: file + &error.advice };
             }
             StartError::Bind { address, error } if error.kind() == io::ErrorKind::AddrNotAvailable => {
                 format!(

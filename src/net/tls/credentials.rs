@@ -18,7 +18,7 @@ use super::verifier::Verifier;
 use super::vocabulary::Vocabulary;
 use crate::net::resolve::{Resolver, look_up_name};
 use crate::sync::RwLock;
-use crate::tls::{READ_ONLY_UNIT, Tls, TlsError, TlsFileError, TlsVersion};
+use crate::tls::{READ_ONLY_ADVICE, Tls, TlsError, TlsFileError, TlsVersion};
 
 /// What this member needs for TLS connections. One for each transport.
 pub(crate) struct Credentials {
@@ -238,9 +238,7 @@ fn refuse_read_only(chains: &[(&str, &[CertificateDer<'_>])], files: &Files) -> 
     for (setting, chain) in chains {
         let is_marked = chain.iter().filter_map(Certificate::parse).any(|it| it.is_read_only());
         if is_marked && let Some(file) = files.get(setting) {
-            return Err(file.error(format!(
-                "a certificate has OU={READ_ONLY_UNIT}, and so cannot be a member's: issue one without that mark"
-            )));
+            return Err(file.error(READ_ONLY_ADVICE));
         }
     }
     Ok(())

@@ -65,7 +65,9 @@ fn it_can_look_and_can_neither_change_nor_copy_nor_act_as_a_member() {
     let _member = site.open("admin", config);
     let refused =
         Member::open(site.path("reader"), config_of(1, "reader").0, Part(Vec::new(), Default::default()));
-    has(&refused.expect_err("it is no member's").to_string(), "OU=raftring-read-only");
+    let refused = refused.expect_err("it is no member's");
+    has(&refused.to_string(), "OU=raftring-read-only");
+    assert_eq!(refused.exit_code(), 78);
     site.set("RAFTRING_ENDPOINTS", &url);
     site.set("RAFTRING_CACERT", "ca");
     let with = |name: &str, command: &str| format!("{command} --cert {name}.crt --key {name}.key");
