@@ -187,6 +187,22 @@ fn a_cluster_bootstraps_on_a_small_volume_and_a_member_without_room_says_so() {
 }
 
 #[test]
+fn a_disk_without_inodes_is_named_as_such() {
+    let site = Site::new(1);
+    let Some(image) = Image::of_size(&site, 40 << 20) else { return };
+    let open = || {
+        Member::open(image.mounted.join("0"), Config::new("words", site.url(0), [""; 0]), Words::default())
+    };
+    fs::create_dir(image.mounted.join("0")).expect("a directory");
+    let mut fillers = 0;
+    while File::create(image.mounted.join(format!("filler-{fillers}"))).is_ok() {
+        fillers += 1;
+    }
+    let failure = open().expect_err("no inode is free").to_string();
+    assert!(failure.contains("inodes"), "{failure}");
+}
+
+#[test]
 #[ignore = "long"]
 fn a_backup_that_does_not_fit_is_refused_and_leaves_the_reserve() {
     let site = Site::new(1);
