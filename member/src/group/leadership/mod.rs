@@ -224,7 +224,11 @@ fn log_transfer(state: &RaftState, cause: Cause, to: u64) {
         Cause::Retirement => "stays, and this replica is retired",
         Cause::Preference => "is preferred",
     };
-    slog::info!(state.logger(), "{} {}: transferring the leadership", url, reason);
+    if matches!(cause, Cause::Stuck | Cause::Impairment) {
+        slog::warn!(state.logger(), "{} {}: transferring the leadership", url, reason);
+    } else {
+        slog::info!(state.logger(), "{} {}: transferring the leadership", url, reason);
+    }
 }
 
 #[cfg(test)]
