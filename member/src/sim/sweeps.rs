@@ -91,9 +91,6 @@ pub(super) fn assert_repeats(run: Run) {
 
 /// Each rule comes with a seed that notices it. After a change of the member or the simulator, later seeds are searched.
 pub(super) fn assert_rules_are_noticed(run: Run, rules: &[(Rule, u64)]) {
-    if is_brief() {
-        return;
-    }
     let mut unnoticed = Vec::new();
     for &(rule, first) in rules {
         let found = (first..first + SEARCHED_SEEDS).find_map(|seed| {
