@@ -79,7 +79,8 @@ impl<'a> ShardHealth<'a> {
             let names = Some(shards.set_aside()).filter(|names| !names.is_empty())?;
             Some(format!(
                 "{url} keeps replicas in its data directory that may have writes which a recovery has lost: {}; list those \
-                 with `log DIRECTORY` on its machine, and then delete the directory or move it away",
+                 with `log DIRECTORY` on its machine, and delete a directory only once you have saved what you need: with a shared \
+                 database, deleting or moving it deletes its rows",
                 short_names(names)
             ))
         });
