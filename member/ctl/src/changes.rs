@@ -4,6 +4,7 @@ use raftring_member::status_report::ClusterKind;
 use raftring_member::status_report::Report;
 use serde_json::{Value, json};
 
+use crate::check::check_before_removal;
 use crate::client::Client;
 use crate::exit::{Exit, Problem};
 use crate::operation::{Operation, at_any_member};
@@ -32,7 +33,10 @@ pub(crate) fn remove(client: &Client, out: &Output, url: &str, is_confirmed: boo
     // A member that removes itself stops, and its response may be lost.
     let order = |survey: &Survey| send(client, survey, Some(&url), &json!({"call": "remove", "url": url}));
     let result = match survey.view.cluster_kind() {
-        ClusterKind::Spread if is_member => drain::run(client, survey.clone(), &url, order),
+        ClusterKind::Spread if is_member => {
+            check_before_removal(client, &survey, &url)?;
+            drain::run(client, survey.clone(), &url, order)
+        }
         _ => order(&survey),
     };
     result.map_err(|mut problem| {

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use raftring_member::status_report::Report;
 use raftring_member::tally::{Ruling, Witness, doubted_sources, tally};
@@ -19,6 +20,9 @@ use crate::recover_shards::read_shards;
 use crate::shard_calls::{Sources, each_shard, lock, run_when_free};
 use crate::shard_health::counted;
 use crate::survey::Survey;
+
+/// A removal stops comparing after so many shards at which a call has failed, because each such call may take a timeout.
+const FAILED_COMPARISONS_MAX: usize = 3;
 
 /// What a check has found in one shard, or in a cluster without shards.
 #[derive(Default, Serialize)]
@@ -120,6 +124,13 @@ fn describe_agreement(verdicts: &[Verdict]) -> Vec<String> {
         let replicas: usize = compared.iter().map(|verdict| verdict.digests.len()).sum();
         lines.push(format!("No difference among {replicas} replicas{}.", scope(&compared)));
     }
+    let copied = Vec::from_iter(compared.iter().copied().filter(|verdict| verdict.count_origins() == 1));
+    if !copied.is_empty() {
+        let scope = scope(&copied);
+        lines.push(format!(
+            "The replicas{scope} are copies of one replica, so they would agree even if that was wrong."
+        ));
+    }
     if !single.is_empty() {
         lines.push(format!("Only one replica{} was checked, and compared with no other.", scope(&single)));
     }
@@ -166,11 +177,6 @@ pub(crate) fn doubt_sources(client: &Client, survey: &Survey, shard: u16, url: &
     others.retain(|(_, report)| report.url != url);
     let may_be_hidden = survey.view.spread().is_none_or(|spread| others.len() + 1 < spread.replicas.into());
     others.retain(|(_, report)| !report.has_failed(shard) && !report.differs(Some(shard)));
-    let id = new_id();
-    let begins = |(address, report): &Responder<'_>| {
-        Operation::new(client, address, report)
-            .is_ok_and(|operation| begin(&operation, Some(shard), id).is_ok())
-    };
     if others.is_empty() {
         return None;
     }
@@ -180,14 +186,61 @@ pub(crate) fn doubt_sources(client: &Client, survey: &Survey, shard: u16, url: &
         return Some(format!("{silent} does not respond, and was not compared"));
     }
     // A shard that takes no writes, as on full disks, may still need the rebuild.
+    let Some(id) = try_to_begin(client, &others, shard) else {
+        note(&format!("shard {shard}: the other replicas could not be compared"));
+        return None;
+    };
+    fetch_digests(client, &others, Some(shard), id, false).doubt()
+}
+
+/// Checks the spread shards of a member that is to be removed, whose replicas may be the last right ones. A stored difference keeps
+/// a wrong replica from being copied, and all others from being deleted. A member that does not respond deletes nothing.
+pub(crate) fn check_before_removal(client: &Client, survey: &Survey, url: &str) -> Result<(), Problem> {
+    let Ok((_, leaving)) = survey.find(url) else { return Ok(()) };
+    let shards = 0..survey.view.shard_count().unwrap_or(0);
+    let shards = Vec::from_iter(shards.filter(|shard| leaving.has_replica(*shard)));
+    let failures = AtomicUsize::new(0);
+    let verdicts = Mutex::new(BTreeMap::new());
+    each_shard("checking", &shards, |_, shard| {
+        if failures.load(Relaxed) < FAILED_COMPARISONS_MAX {
+            let begun = try_to_begin(client, &with_replica(survey, Some(shard)), shard);
+            let verdict = begun.and_then(|id| compare(client, survey, Some(shard), id).ok());
+            let has_failed =
+                verdict.as_ref().is_none_or(|it| it.unchecked.values().any(|cause| cause != MISSED));
+            failures.fetch_add(has_failed.into(), Relaxed);
+            lock(&verdicts).extend(verdict.map(|verdict| (shard, verdict)));
+        }
+        Ok(())
+    })?;
+
+    let verdicts = std::mem::take(&mut *lock(&verdicts));
+    let is_compared = |verdict: &&Verdict| verdict.digests.contains_key(url) && verdict.digests.len() > 1;
+    let uncompared = shards.len() - verdicts.values().filter(is_compared).count();
+    if uncompared > 0 {
+        note(&format!("{} could not be compared by `StateMachine::digest`", counted(uncompared)));
+    }
+    let different = Vec::from_iter(verdicts.values().filter(|verdict| !verdict.different.is_empty()));
+    for line in different.iter().flat_map(|verdict| verdict.lines()) {
+        note(&line);
+    }
+    if different.iter().any(|verdict| verdict.unstored.is_some() && !verdict.changes().is_empty()) {
+        return Err(Exit::Refused
+            .because("refused: replicas differ, and the cluster does not know that: repeat the command"));
+    }
+    Ok(())
+}
+
+/// Asks each member once, if it knows a leader. Returns the id of the check.
+fn try_to_begin(client: &Client, members: &[Responder<'_>], shard: u16) -> Option<u64> {
+    let id = new_id();
     let has_leader = |(_, report): &&Responder<'_>| {
         report.shards.as_ref().is_some_and(|it| !it.leaderless.contains(&shard))
     };
-    if !others.iter().filter(has_leader).any(begins) {
-        note(&format!("shard {shard}: the other replicas could not be compared"));
-        return None;
-    }
-    fetch_digests(client, &others, Some(shard), id, false).doubt()
+    let begins = |(address, report): &Responder<'_>| {
+        Operation::new(client, address, report)
+            .is_ok_and(|operation| begin(&operation, Some(shard), id).is_ok())
+    };
+    members.iter().filter(has_leader).any(begins).then_some(id)
 }
 
 fn with_replica(survey: &Survey, shard: Option<u16>) -> Vec<Responder<'_>> {
@@ -326,6 +379,14 @@ impl Verdict {
         self.replicas.iter().filter(|(_, replica)| changes(replica)).map(|(url, _)| url).collect()
     }
 
+    /// The number of replicas, present or gone, that are no copy of a compared one.
+    fn count_origins(&self) -> usize {
+        let witnesses = self.replicas.values().map(|(witness, _)| witness);
+        let is_compared = |id: &u64| witnesses.clone().any(|it| it.id == Some(*id));
+        let absent_sources = witnesses.clone().filter_map(|it| it.source).filter(|id| !is_compared(id));
+        witnesses.clone().filter(|it| it.source.is_none()).count() + BTreeSet::from_iter(absent_sources).len()
+    }
+
     /// Says why the replicas are not known to be equal. A state machine that offers no digest raises no doubt.
     fn doubt(&self) -> Option<String> {
         if !self.different.is_empty() {
@@ -394,6 +455,24 @@ mod tests {
                 "Only one replica of 2 shards was checked, and compared with no other."
             ]
         );
+    }
+
+    #[test]
+    fn an_agreement_of_copies_is_named_as_such() {
+        let is_named = |sources: [Option<u64>; 3]| {
+            let found_of = |(source, id): (Option<u64>, u64)| {
+                let witness = Witness { id: Some(id), source, ..Witness::default() };
+                Found { url: id.to_string(), index: 7, witness }
+            };
+            let mut verdict = Verdict::default();
+            verdict.judge(sources.into_iter().zip(1..).map(found_of).collect(), true);
+            describe_agreement(&[verdict]).concat().contains("copies of one replica")
+        };
+        assert!(is_named([None, Some(1), Some(1)]));
+        assert!(is_named([None, Some(1), Some(2)]));
+        assert!(is_named([Some(9), Some(9), Some(1)]));
+        assert!(!is_named([None, None, Some(1)]));
+        assert!(!is_named([None, Some(1), Some(9)]));
     }
 
     #[test]

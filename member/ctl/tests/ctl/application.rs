@@ -1,5 +1,6 @@
 //! The commands for the application's state: its version, checks, rebuilds, and a poison write.
 
+use std::fs;
 use std::sync::atomic::Ordering::SeqCst;
 
 use raftring_member::Layout;
@@ -8,6 +9,7 @@ use serde_json::{Value, json};
 
 use crate::fixtures::Site;
 use crate::sharded::{Running, start, start_with, status_when};
+use crate::spread::remove;
 
 fn has_problem(status: &Value, text: &str) -> bool {
     status["problems"].to_string().contains(text)
@@ -98,6 +100,29 @@ fn a_rebuild_is_refused_while_the_other_replicas_differ_although_no_check_has_ru
         "{refusal}"
     );
     assert_eq!(site.json(7, "check")["checks"][0]["different"], json!([site.url(0)]));
+}
+
+/// The answers are equal, so without a check the leaving replicas would be deleted, and a wrong leader would be copied.
+#[test]
+#[ignore = "long"]
+fn a_removal_finds_a_hidden_difference_and_keeps_the_right_replicas() {
+    let site = Site::new();
+    let members = start_with(&site, "data", 0..4, Layout::spread(4, 3), |_, _| {});
+    site.expect(0, "wait --balanced --can-lose-voter");
+    members[0].faults.adds_noise.store(true, SeqCst);
+    members[0].write_all();
+
+    let report = remove(&site, &site.url(1));
+    let odd = site.url(0);
+    assert!(report.contains(&format!("the state differs at {odd};")), "{report}");
+    wait_for("the removed member keeps a replica", || {
+        let mut files = fs::read_dir(site.path("data1")).ok()?.flatten();
+        files.find(|file| file.file_name().to_string_lossy().contains("-shard-"))
+    });
+    let checks = site.json(7, "check")["checks"].take();
+    for check in checks.as_array().expect("a list") {
+        assert!([json!([]), json!([odd])].contains(&check["different"]), "{check}");
+    }
 }
 
 #[test]

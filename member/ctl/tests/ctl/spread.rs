@@ -45,14 +45,15 @@ fn await_text(site: &Site, arguments: &str, parts: &[&str]) {
     });
 }
 
-/// A removal is rightly refused while replicas lag, as on a busy machine.
+/// A removal is rightly refused while replicas lag, as on a busy machine. Returns the command's notes.
 #[track_caller]
-pub(crate) fn remove(site: &Site, arguments: &str) {
+pub(crate) fn remove(site: &Site, arguments: &str) -> String {
     let attempt = || {
         Some(site.run(&format!("remove --yes {arguments}"))).filter(|run| !run.err.contains("no majority"))
     };
     let run = wait_for("the others keep up", attempt);
     assert_eq!(run.code, Some(0), "{run:?}");
+    run.err
 }
 
 /// Returns when the command has shown its progress.
