@@ -21,7 +21,7 @@ pub(crate) struct Waits<T> {
 
 enum On<T> {
     Thread {
-        inputs: ThreadInputs<T>,
+        inputs: Box<ThreadInputs<T>>,
         /// During a wait, true if the thread sleeps.
         is_asleep: Option<bool>,
     },
@@ -39,7 +39,11 @@ impl<T: Send + 'static> Waits<T> {
         let woken = Arc::<Woken>::default();
         if face == Face::Thread {
             let (peers, inputs) = ThreadInputs::start(config, cores, Arc::clone(&woken).into());
-            return (peers, inputs.0.sender(), Self { on: On::Thread { inputs, is_asleep: None }, woken });
+            return (
+                peers,
+                inputs.0.sender(),
+                Self { on: On::Thread { inputs: Box::new(inputs), is_asleep: None }, woken },
+            );
         }
         let (peers, inputs, flusher) = start_task(config, cores);
         let sender = inputs.sender();
