@@ -41,7 +41,7 @@ long_steps() {
 }
 
 release_steps() {
-    run rustdoc features fuzz_targets rust_version musl go other_features packages dependents latest_openraft lowest_versions
+    run rustdoc features fuzz_targets rust_version musl go other_features packages dependents latest_openraft lowest_versions signatures
     run simulations exhaustive heavy_tests etcd old_upgrades deployment supervisors redis_clients
 }
 

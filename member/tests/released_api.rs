@@ -96,7 +96,6 @@ implements!(impl for Refusal: Clone + Eq + Send + Sync + Unpin + std::error::Err
 
 fields!(Status { url: String, leader: Option<String>, voters: Vec<String>, learners: Vec<String>, term: u64,
     committed: u64 } ..);
-implements!(impl for Status: Clone + Debug + Eq + Send + Sync + Unpin);
 
 const _: usize = WRITE_BYTES_MAX;
 function!(fn recover(folder: impl AsRef<Path>, url: &str) -> Result<Recovered, Failure>);
@@ -119,7 +118,6 @@ type Save = dyn FnOnce(&mut dyn io::Write) -> io::Result<()> + Send;
 const _: fn(Box<Save>) -> FrozenView = std::convert::identity;
 
 fields!(Inspected { name: String, cluster: u64, url: String, last_term: u64, last_index: u64 }..);
-implements!(impl for Inspected: Clone + Debug + Eq + Send + Sync + Unpin);
 
 implements!(impl[S: StateMachine] for LocalCluster<S>: Debug + Send + Sync);
 function!(fn LocalCluster::start[S: StateMachine](count: usize, state: impl FnMut(&Path) -> S + Send + 'static)
@@ -191,7 +189,6 @@ variants!(Failure { Unrestored, Clock, Diverged { 0: u64 }, Open { 0: Arc<io::Er
 
 fields!(InspectedBackup { name: String, index: u64, last_write: Option<SystemTime>, shards: u16,
     replicas: u8 } ..);
-implements!(impl for InspectedBackup: Clone + Debug + Eq + Send + Sync + Unpin);
 
 function!(fn LocalCluster::crash[S: StateMachine](this: &mut LocalCluster<S>, at: usize)
     -> Result<bool, Failure>);
@@ -247,7 +244,6 @@ variants!(Refusal { NoMajorityInShard { 0: u16 }, NoReplica, NoRoom, NotSpread, 
     NotLost, NoSurvivor } ..);
 variants!(Refusal { ShardFailed { 0: String }, SlowDisk, FullDisk, Leaving } ..);
 
-implements!(impl for Layout: Copy + Debug + Send + Sync + Unpin);
 function!(const fn Layout::everywhere(shards: u16) -> Layout);
 function!(const fn Layout::spread(shards: u16, replicas: u8) -> Layout);
 
@@ -272,7 +268,6 @@ variants!(MoveObstacle { Suspended, ManySilent, Silent, NoRoom, NoSnapshot, NoLe
 implements!(impl for MoveObstacle: Copy + Debug + Display + Eq + Send + Sync + Unpin);
 
 fields!(RecoveredShard { url: String, last_term: u64, last_index: u64 }..);
-implements!(impl for RecoveredShard: Clone + Debug + Eq + Send + Sync + Unpin);
 
 implements!(impl[S: Sharded] for Replica<S>: Clone + Debug + Send + Sync + Unpin);
 function!(fn Replica::read[S: Sharded, R: Send + 'static](this: &Replica<S>,
@@ -298,7 +293,6 @@ function!(fn Shard::recover[S: Sharded](this: &Shard<S>) -> Pending<RecoveredSha
 fields!(ShardHealth { count: u16, led: u16, leaderless: Vec<u16>, under_replicated: Vec<u16>, failed: Vec<u16>, is_disk_full: bool,
     replicas: u8, local: Vec<u16>, zone: Option<String>, moving: Vec<u16>, moves_left: usize,
     obstacle: Option<MoveObstacle>, absent: Vec<String>, suspended_until: Option<SystemTime> } ..);
-implements!(impl for ShardHealth: Clone + Debug + Default + Eq + Send + Sync + Unpin);
 
 implements!(impl[S: Sharded] for Shards<S>: Clone + Debug + Send + Sync + Unpin);
 function!(fn Shards::open[S: Sharded](dir: impl AsRef<Path>, config: Config, layout: Layout,

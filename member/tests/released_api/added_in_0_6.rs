@@ -35,10 +35,8 @@ implements!(impl[R: Read + Seek + Send + Sync] for FilledBackup<R>: Debug + Read
 function!(fn FilledBackup::filled[R](this: &FilledBackup<R>) -> &[FilledShard]);
 
 fields!(FilledShard { shard: u16, index: u64, last_write: Option<SystemTime> } ..);
-implements!(impl for FilledShard: Clone + Debug + Eq + Send + Sync + Unpin);
 
 fields!(ListedShard { name: String, shard: u16, shards: u16 }..);
-implements!(impl for ListedShard: Clone + Debug + Eq + Send + Sync + Unpin);
 
 variants!(Problem { NoReplicaToCopy { shard: Option<u16> }, LaggingMember { 0: String } } ..);
 

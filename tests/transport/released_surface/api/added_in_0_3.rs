@@ -15,7 +15,6 @@ implements!(impl for NoLinkReason: Copy + Eq + Hash + Send + Sync + Unpin + std:
 
 function!(fn SnapshotError::sink_failure(this: &SnapshotError) -> Option<SinkFailure>);
 variants!(SinkFailure { Open { 0: String }, Write { 0: String }, Space } ..);
-implements!(impl for SinkFailure: Clone + Debug + Eq + Send + Sync + Unpin);
 
 fields!(MemberStorage { log_bytes: u64, unsent_bytes: u64, unrestored_bytes: u64 }..);
 implements!(impl for MemberStorage: Copy + Debug + Default + Eq + Send + Sync + Unpin);

@@ -8,11 +8,9 @@ use raftring::{GetOptions, MemberId};
 fields!(GetOptions { bearer_token: Option<String> } ..);
 
 fields!(ListedMember { id: MemberId, url: String, role: &'static str, lag: Option<u64> } ..);
-implements!(impl for ListedMember: Clone + Debug + Default + Eq + Send + Sync + Unpin);
 
 fields!(ShardCounts { all: u64, led: u64, leaderless: u64, under_replicated: u64, failed: u64,
     spread: Option<SpreadCounts> } ..);
-implements!(impl for ShardCounts: Copy + Debug + Default + Eq + Send + Sync + Unpin);
 
 fields!(
     SpreadCounts {
@@ -24,7 +22,6 @@ fields!(
         is_blocked: bool
     }..
 );
-implements!(impl for SpreadCounts: Copy + Debug + Default + Eq + Send + Sync + Unpin);
 
 function!(fn MemberMetrics::report_members(this: &MemberMetrics, members: Vec<ListedMember>));
 function!(fn MemberMetrics::report_superseded(this: &MemberMetrics, is_superseded: bool));

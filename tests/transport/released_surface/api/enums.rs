@@ -27,7 +27,6 @@ variants!(BodyError { ChunkLine, ChunkExtension, ChunkTooLong, ChunkEnd, Trailer
 implements!(impl for BodyError: Copy + Eq + Send + Sync + Unpin + std::error::Error);
 
 variants!(CongestionControl { Auto, System, Named { 0: String } } ..);
-implements!(impl for CongestionControl: Clone + Debug + Default + Eq + Send + Sync + Unpin);
 
 variants!(DecodeError { FrameOverLimit { len: u64, max: usize }, EntriesOverLimit { count: u64, max: usize },
     ExtrasOverLimit, UnknownFrameType { 0: u8 }, InvalidLinkFrame { 0: u8 },
@@ -51,18 +50,14 @@ function!(const fn DialRefusal::is_lasting(this: &DialRefusal) -> bool);
 function!(const fn DialRefusal::back_off(this: &DialRefusal) -> Option<Duration>);
 
 variants!(Dialect { V3_4, V3_6, V3_7, Full });
-implements!(impl for Dialect: Copy + Debug + Default + Eq + Send + Sync + Unpin);
 const _: [Dialect; 4] = Dialect::ALL;
 
 variants!(Direction { Reader, Writer });
-implements!(impl for Direction: Copy + Debug + Eq + Hash + Send + Sync + Unpin);
 
 variants!(Driver { Auto, IoUring, Epoll }..);
-implements!(impl for Driver: Copy + Debug + Default + Eq + Send + Sync + Unpin);
 
 variants!(DropReason { LaneFull { 0: Refused }, PostFailed, StreamLost, Paused, TooLarge, UnknownPeer,
     Stopped, Superseded, Injected, NoGroups } ..);
-implements!(impl for DropReason: Copy + Debug + Eq + Hash + Send + Sync + Unpin);
 const _: [DropReason; 12] = DropReason::ALL;
 function!(const fn DropReason::name(this: DropReason) -> &'static str);
 
@@ -94,7 +89,6 @@ function!(const fn Event::peer(this: &Event) -> Option<MemberId>);
 
 variants!(Fault { Cut, Drop { probability: f64 }, Delay { min: Duration, max: Duration },
     Duplicate { probability: f64 }, Reorder { window: usize }, Pause, Disconnect });
-implements!(impl for Fault: Copy + Debug + PartialEq + Send + Sync + Unpin);
 
 variants!(GetError { Url { 0: String }, Path { 0: String }, Options { 0: ConfigError }, OnCore, CoresStopped,
     Connect { 0: String }, Tls { 0: TlsError }, Timeout { 0: Duration }, Closed { 0: String },
@@ -143,11 +137,9 @@ variants!(Level { Error, Warn, Info, Debug });
 implements!(impl for Level: Copy + Debug + Display + Hash + Ord + Send + Sync + Unpin);
 
 variants!(Listen { Nowhere, Address { 0: SocketAddr }, Unix { 0: PathBuf }, Listener { 0: TcpListener } });
-implements!(impl for Listen: Debug + Default + Send + Sync + Unpin);
 function!(fn Listen::url(url: &str) -> Result<Listen, ConfigError>);
 
 variants!(MessageClass { Append, Proposal, Ack, Heartbeat, Vote, Snapshot, Other });
-implements!(impl for MessageClass: Copy + Debug + Hash + Ord + Send + Sync + Unpin);
 const _: [MessageClass; 7] = MessageClass::ALL;
 function!(const fn MessageClass::index(this: MessageClass) -> usize);
 function!(const fn MessageClass::name(this: MessageClass) -> &'static str);
@@ -168,7 +160,6 @@ variants!(PeerUrlError { Empty, TooMany, TooLong, Scheme { 0: String }, HostPort
 implements!(impl for PeerUrlError: Clone + Eq + Send + Sync + Unpin + std::error::Error);
 
 variants!(Placement { Spread, Core { 0: usize } });
-implements!(impl for Placement: Copy + Debug + Default + Eq + Send + Sync + Unpin);
 
 variants!(PostError { Resolve { 0: String }, Connection { 0: String }, Timeout, Malformed { 0: String },
     Refused { 0: PostRefusal }, Tls { 0: TlsError }, Panicked } ..);
@@ -185,7 +176,6 @@ implements!(impl for Precondition: Clone + Eq + Send + Sync + Unpin + std::error
 function!(fn Precondition::of_text(body: &[u8]) -> Precondition);
 
 variants!(RaftState { Follower, Candidate, Leader, PreCandidate });
-implements!(impl for RaftState: Copy + Debug + Default + Eq + Hash + Send + Sync + Unpin);
 function!(const fn RaftState::name(this: RaftState) -> &'static str);
 
 variants!(ReadError { Eof, UnexpectedEof, Connection { 0: ErrorKind }, Body { 0: BodyError },
@@ -198,7 +188,6 @@ variants!(Refusal { BadHead { 0: HeadError }, NotFound, MethodNotAllowed { 0: &'
     ImplausibleMessage, MessageTooLarge, Busy, SnapshotMessage { 0: String }, SnapshotType,
     SnapshotSave { 0: String }, SnapshotSpace, SnapshotTooLarge, SnapshotOffset,
     SnapshotProcess { 0: String }, ReadBody, BodyTooLarge, HostTimeout, HostSilent } ..);
-implements!(impl for Refusal: Clone + Debug + Eq + Send + Sync + Unpin);
 function!(const fn Refusal::status(this: &Refusal) -> u16);
 function!(fn Refusal::text(this: &Refusal) -> Cow<'static, str>);
 function!(const fn Refusal::is_clients_fault(this: &Refusal) -> bool);
@@ -209,7 +198,6 @@ implements!(impl for Refused: Copy + Debug + Eq + Hash + Send + Sync + Unpin);
 
 variants!(RejectReason { Implausible { 0: Implausible }, HostFull, Paused, Stopped, Injected,
     UnknownGroup } ..);
-implements!(impl for RejectReason: Copy + Debug + Eq + Hash + Send + Sync + Unpin);
 const _: [RejectReason; 9] = RejectReason::ALL;
 function!(const fn RejectReason::name(this: RejectReason) -> &'static str);
 
@@ -222,7 +210,6 @@ const _: [RoundTripper; 2] = RoundTripper::ALL;
 function!(const fn RoundTripper::index(this: RoundTripper) -> usize);
 
 variants!(Side { Sending, Receiving });
-implements!(impl for Side: Copy + Debug + Eq + Hash + Send + Sync + Unpin);
 
 variants!(SinkError { Unsupported, Space, Failed { 0: String } } ..);
 implements!(impl for SinkError: Clone + Eq + From<io::Error> + Send + Sync + Unpin + std::error::Error);
@@ -237,10 +224,8 @@ variants!(SnapshotError { NotASnapshot, UnknownPeer, Paused, Busy { 0: NoSlot },
 implements!(impl for SnapshotError: Clone + Eq + Send + Sync + Unpin + std::error::Error);
 
 variants!(SnapshotStatus { Finish, Failure });
-implements!(impl for SnapshotStatus: Copy + Debug + Eq + Send + Sync + Unpin);
 
 variants!(Spin { Never, Adaptive { 0: Duration }, Always { 0: Duration } });
-implements!(impl for Spin: Copy + Debug + Eq + Send + Sync + Unpin);
 function!(const fn Spin::limit(this: Spin) -> Duration);
 
 variants!(Stage { Queued, Encoded, Written, Received, HandedOver });
@@ -266,16 +251,13 @@ variants!(TlsError { File { 0: TlsFileError }, NotConfigured, PlainText, Require
 implements!(impl for TlsError: Clone + Eq + Send + Sync + Unpin + std::error::Error);
 
 variants!(TlsVersion { V1_2, V1_3 }..);
-implements!(impl for TlsVersion: Copy + Debug + Default + Ord + Send + Sync + Unpin);
 
 variants!(Via { Msgapp, Message, Pipeline, Snapshot });
-implements!(impl for Via: Copy + Debug + Eq + Hash + Send + Sync + Unpin);
 
 variants!(WaitError { UnknownPeer, Removed, Stopped, Timeout }..);
 implements!(impl for WaitError: Copy + Eq + Send + Sync + Unpin + std::error::Error);
 
 variants!(Warning { Unhealthy { error: String }, ClockDifference { clock_difference_ns: i64 } } ..);
-implements!(impl for Warning: Clone + Debug + Eq + Send + Sync + Unpin);
 
 /// Other paths of these items.
 #[expect(unused_imports)]

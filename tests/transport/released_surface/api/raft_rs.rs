@@ -75,7 +75,6 @@ function!(fn Members::turn_with_at[M: Member, T](this: &mut Members<M, T>, now: 
     begin_sync: impl FnOnce() -> io::Result<u64>, handle: impl FnMut(&mut M, T))
     -> io::Result<Vec<(GroupId, M, M::Error)>>);
 
-implements!(impl for Outbox: Debug + Default + Send + Sync + Unpin);
 function!(fn Outbox::add[T: Storage](this: &mut Outbox, node: &mut RawNode<T>, group: &Group,
     messages: Vec<raft::eraftpb::Message>) -> Result<(), SendError>);
 function!(fn Outbox::send(this: &mut Outbox, transport: &Transport) -> Sent);
@@ -110,7 +109,6 @@ function!(fn SaveThread::begin[B: Default + Send + 'static](this: &SaveThread<B>
 function!(fn SaveThread::saved[B: Default + Send + 'static](this: &SaveThread<B>, all: bool)
     -> io::Result<u64>);
 
-implements!(impl for Saves: Debug + Default + Send + Sync + Unpin);
 function!(fn Saves::new() -> Saves);
 function!(fn Saves::tell_when_committed(this: &mut Saves, member: u64, index: u64));
 
@@ -118,7 +116,6 @@ fields!(SendError { refused: usize, first: Refused, sent: Sent }..);
 implements!(impl for SendError: Copy + Eq + Send + Sync + Unpin + std::error::Error);
 
 variants!(SnapshotOutcome { Accepted, Ignored, Applied });
-implements!(impl for SnapshotOutcome: Copy + Debug + Eq + Send + Sync + Unpin);
 
 variants!(StepError { Refused { 0: Refused }, Raft { 0: raft::Error }, Busy } ..);
 implements!(impl for StepError: From<Refused> + Send + Sync + Unpin + std::error::Error);
@@ -139,7 +136,6 @@ variants!(Broken { Promise { 0: String }, Entry { 0: u64 }, State { 0: u64 }, Le
     Stuck { 0: String }, Member { 0: String } } ..);
 implements!(impl for Broken: Clone + Eq + Send + Sync + Unpin + std::error::Error);
 
-implements!(impl for Disk: Clone + Debug + Default + Unpin);
 function!(fn Disk::read(this: &Disk, name: &str) -> Option<Vec<u8>>);
 function!(fn Disk::names(this: &Disk) -> Vec<String>);
 function!(fn Disk::write_at(this: &Disk, name: &str, offset: usize, bytes: &[u8]));
@@ -161,7 +157,6 @@ fields!(Failure { seed: u64, broken: Broken }..);
 implements!(impl for Failure: Clone + Eq + Send + Sync + Unpin + std::error::Error);
 
 fields!(Summary { entries: u64, power_cuts: u64, snapshots: u64, changes: u64 }..);
-implements!(impl for Summary: Copy + Debug + Default + Eq + Send + Sync + Unpin);
 
 const _: fn(Range<u64>) -> Result<Summary, Failure> = check::<Required>;
 

@@ -46,13 +46,11 @@ function!(fn Answer::headers(this: &Answer) -> &[(String, String)]);
 function!(const fn Answer::body(this: &Answer) -> &Bytes);
 
 fields!(Appends { count: u64, per_second: f64, bytes_per_second: f64 });
-implements!(impl for Appends: Copy + Debug + Default + PartialEq + Send + Sync + Unpin);
 
 fields!(CertifiedMember<'a>['a] { certificate: Option<&'a [u8]>, id: Option<MemberId>,
     address: SocketAddr } ..);
 implements!(impl['a] for CertifiedMember<'a>: Copy + Debug + Send + Sync + Unpin);
 
-implements!(impl for ClassCounts: Copy + Debug + Default + Eq + Send + Sync + Unpin);
 function!(fn ClassCounts::of(class: MessageClass, count: usize) -> ClassCounts);
 function!(const fn ClassCounts::add(this: &mut ClassCounts, class: MessageClass, count: usize));
 function!(const fn ClassCounts::get(this: &ClassCounts, class: MessageClass) -> usize);
@@ -74,7 +72,6 @@ fields!(Config { id: MemberId, cluster_id: ClusterId, name: String, peer_urls: V
     stream_round_trips: bool, links: bool, requests: Option<Arc<dyn PeerRequests>>,
     link_runtime: Option<Arc<dyn LinkRuntime>>, routes: Option<Arc<dyn Routes>>, route_timeout: Duration,
     route_body_bytes_max: usize, observer: Arc<dyn Observer> } ..);
-implements!(impl for Config: Debug + Send + Sync + Unpin);
 function!(fn Config::new(id: impl Into<MemberId>, cluster_id: impl Into<ClusterId>) -> Config);
 function!(fn Config::validate(this: &Config) -> Result<(), ConfigError>);
 
@@ -104,7 +101,6 @@ fields!(
         panics: u64
     }..
 );
-implements!(impl for CoreStats: Copy + Debug + Default + Send + Sync + Unpin);
 
 implements!(impl for Cores: Clone + Debug + Send + Sync + Unpin);
 function!(fn Cores::driver(this: &Cores) -> Driver);
@@ -150,7 +146,6 @@ implements!(impl for GetOptions: Clone + Debug + Default + Send + Sync + Unpin);
 function!(fn GetOptions::within(timeout: Duration) -> GetOptions);
 
 fields!(GetReply { status: u16, cluster_id: Option<ClusterId>, body: Vec<u8> } ..);
-implements!(impl for GetReply: Clone + Debug + Eq + Send + Sync + Unpin);
 
 implements!(impl for Group: Clone + Debug + Send + Sync + Unpin);
 function!(fn Group::id(this: &Group) -> GroupId);
@@ -167,7 +162,6 @@ fields!(GroupId { 0: u64 });
 implements!(impl for GroupId: Copy + Debug + Default + Display + From<u64> + Hash + Ord + Send + Sync
     + Unpin);
 
-implements!(impl for Injection: Clone + Debug + PartialEq + Send + Sync + Unpin);
 function!(const fn Injection::new(fault: Fault) -> Injection);
 function!(fn Injection::peer(this: Injection, id: impl Into<MemberId>) -> Injection);
 function!(const fn Injection::side(this: Injection, side: Side) -> Injection);
@@ -179,10 +173,7 @@ function!(const fn Injection::fault(this: &Injection) -> Fault);
 function!(fn Injection::concerns(this: &Injection, peer: MemberId, side: Side) -> bool);
 function!(fn Injection::validate(this: &Injection) -> Result<(), &'static str>);
 
-implements!(impl for InjectionId: Copy + Debug + Hash + Ord + Send + Sync + Unpin);
-
 fields!(InjectionStats { id: InjectionId, injection: Injection, messages: u64 }..);
-implements!(impl for InjectionStats: Clone + Debug + PartialEq + Send + Sync + Unpin);
 
 const _: (u32, u32) = KERNEL_MIN;
 
@@ -197,7 +188,6 @@ function!(fn Latency::min(this: &Latency) -> Duration);
 function!(fn Latency::max(this: &Latency) -> Duration);
 
 fields!(LeaderStats { leader: MemberId, followers: Vec<(MemberId, FollowerStats)> });
-implements!(impl for LeaderStats: Clone + Debug + PartialEq + Send + Sync + Unpin);
 function!(fn LeaderStats::to_json(this: &LeaderStats) -> String);
 
 implements!(impl for LinkReader: AsFd + Debug + Send + Unpin);
@@ -216,7 +206,6 @@ fields!(
         writer: WriterCounters
     }..
 );
-implements!(impl for LinkStats: Copy + Debug + Default + Send + Sync + Unpin);
 
 fields!(LogLine<'a>['a] { level: Level, transport: TransportId, event: &'a Event, left_out: u64,
     lost: u64 } ..);
@@ -286,31 +275,26 @@ function!(fn raftring::MetricsCollector::new(transports: impl IntoIterator<Item 
 implements!(impl for NoObserver: Copy + Debug + Default + Observer + Send + Sync + Unpin);
 
 fields!(Origin { peer: MemberId, via: Via, proposals: bool });
-implements!(impl for Origin: Copy + Debug + Eq + Send + Sync + Unpin);
 
 implements!(impl for ParseIdError: Copy + Eq + Send + Sync + Unpin + std::error::Error);
 
 fields!(PeerStats { core: usize, msgapp: LinkStats, message: LinkStats, round_trips: Option<RoundTrips>,
     answer_times: Option<Latency> } ..);
-implements!(impl for PeerStats: Clone + Debug + Default + Send + Sync + Unpin);
 
 fields!(PinError { cpu: usize, available: Vec<usize> });
 implements!(impl for PinError: Clone + Eq + Send + Sync + Unpin + std::error::Error);
 
 fields!(PoolStats { out: [usize; 3], idle: [usize; 3] });
-implements!(impl for PoolStats: Copy + Debug + Default + Eq + Send + Sync + Unpin);
 function!(fn PoolStats::out_bytes(this: &PoolStats) -> usize);
 
 fields!(ProbeStats { healthy: Option<bool>, total: u64, lost: u64, round_trip: Duration,
     clock_difference_ns: i64, last_error: Option<String> } ..);
-implements!(impl for ProbeStats: Clone + Debug + Default + Eq + Send + Sync + Unpin);
 
 implements!(impl for Reply: Debug + Send + Unpin);
 function!(fn Reply::answer(this: Reply, answer: Answer));
 
 fields!(Request { method: String, path: String, query: String, headers: Vec<(String, String)>, body: Bytes,
     from: SocketAddr } ..);
-implements!(impl for Request: Clone + Debug + Send + Sync + Unpin);
 function!(fn Request::header['s](this: &'s Request, name: &str) -> Option<&'s str>);
 
 implements!(impl for Responder: Debug + Send + Unpin);
@@ -321,29 +305,24 @@ function!(fn Response::wait(this: Response) -> Result<Bytes, RequestError>);
 
 const _: fn(RoundTrips) -> Latency = |same| same;
 
-implements!(impl for RouteServer: Debug + Send + Sync + Unpin);
 function!(fn RouteServer::start(config: Config, cores: &Cores) -> Result<RouteServer, StartError>);
 function!(fn RouteServer::local_addrs(this: &RouteServer) -> &[SocketAddr]);
 
 fields!(Sent { accepted: usize, dropped: usize });
-implements!(impl for Sent: Copy + Debug + Default + Eq + Send + Sync + Unpin);
 
 fields!(ServerStats { name: String, id: MemberId, start: WallTime, state: RaftState, leader: Option<MemberId>,
     leader_start: WallTime, leader_uptime: Duration, received: Appends, sent: Appends });
-implements!(impl for ServerStats: Clone + Debug + PartialEq + Send + Sync + Unpin);
 function!(fn ServerStats::to_json(this: &ServerStats) -> String);
 
 implements!(impl for Signal: Clone + Debug + Default + Send + Sync + Unpin);
 function!(async fn Signal::raised(this: &Signal));
 
-implements!(impl for SnapshotFolder: Clone + Debug + Send + Sync + Unpin);
 function!(const fn SnapshotFolder::with_reserve(this: SnapshotFolder, bytes: u64, percent: u64)
     -> SnapshotFolder);
 
 implements!(impl for SnapshotHandle: Clone + Debug + Future + Send + Sync + Unpin);
 
 fields!(SnapshotProgress { peer: MemberId, index: u64, bytes: u64, size: Option<u64> } ..);
-implements!(impl for SnapshotProgress: Copy + Debug + Eq + Send + Sync + Unpin);
 
 implements!(impl for StopHandle: Clone + Debug + Future + Send + Sync + Unpin);
 function!(fn StopHandle::is_complete(this: &StopHandle) -> bool);
@@ -357,7 +336,6 @@ fields!(Tls { cert_file: PathBuf, key_file: PathBuf, client_cert_file: Option<Pa
     skip_client_san_verification: bool, server_name: Option<String>, min_version: TlsVersion,
     cipher_suites: Vec<String>, handshake_timeout: Duration, watch_interval: Option<Duration>, insecure: bool,
     verifier: Option<Arc<dyn VerifyMember>> } ..);
-implements!(impl for Tls: Clone + Debug + Send + Sync + Unpin);
 #[cfg(feature = "rustls")]
 function!(fn Tls::validate(this: &Tls) -> Result<(), TlsFileError>);
 #[cfg(feature = "rustls")]
@@ -399,7 +377,6 @@ function!(fn Transport::reload_tls(this: &Transport) -> Result<(), TlsFileError>
 function!(const fn Transport::stop_on_drop(this: Transport) -> StopOnDrop);
 
 fields!(TransportId { member: MemberId, cluster: ClusterId });
-implements!(impl for TransportId: Copy + Debug + Default + Eq + Hash + Send + Sync + Unpin);
 
 implements!(impl for UntilUp: Clone + Debug + Future + Send + Sync + Unpin);
 function!(fn UntilUp::wait(this: &UntilUp, timeout: Duration) -> Result<(), WaitError>);
@@ -418,7 +395,6 @@ fields!(WallTime { unix_ns: i128 });
 implements!(impl for WallTime: Copy + Debug + Display + Ord + Send + Sync + Unpin);
 
 fields!(WriterCounters { messages: u64, heartbeats: u64, flushed_bytes: u64, flushes: [u64; 4] });
-implements!(impl for WriterCounters: Copy + Debug + Default + Eq + Send + Sync + Unpin);
 
 function!(fn available_cpus() -> Vec<usize>);
 function!(fn get(cores: &Cores, options: &GetOptions, url: &str, path: &str) -> Result<GetReply, GetError>);

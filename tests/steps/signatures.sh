@@ -1,0 +1,42 @@
+# Compares the public items of the published libraries with those of the latest release.
+
+# describe_libraries <workspace> <directory>: puts rustdoc's JSON of each published library into that directory.
+describe_libraries() {
+    local build=$target/signatures
+    rm -f "$build"/doc/*.json
+    # cargo-semver-checks would do this itself, but with the latest dependencies and one build for each library.
+    RUSTC_BOOTSTRAP=1 RUSTDOCFLAGS="-Z unstable-options --output-format json --document-private-items --document-hidden-items --cap-lints allow" \
+        cargo doc --manifest-path "$1/Cargo.toml" --target-dir "$build" --locked --no-deps --lib \
+        "${libraries[@]/#/--package=}" --features "$documented_features,raftring/tokio" || return
+    mkdir -p "$2" && mv "$build"/doc/*.json "$2"
+}
+
+# The wrapper changes the hashes of the release's own crates, whose files would otherwise replace those of today's crates.
+describe_release() {
+    local source=$target/signatures/$latest_release
+    mkdir -p "$source" && git archive "$latest_release" | tar -x -C "$source" &&
+        with RUSTC_WORKSPACE_WRAPPER="$(command -v env)" describe_libraries "$source" "$logs/released"
+}
+
+install_semver_checks() {
+    local root=$target/tools/cargo-semver-checks
+    PATH=$PATH:$root/bin
+    command -v cargo-semver-checks >/dev/null || cargo install --debug --locked --root "$root" cargo-semver-checks@0.47.0
+}
+
+step_signatures() {
+    local name libraries=()
+    if ! install_semver_checks; then
+        skip "signatures: cargo-semver-checks is missing, and cannot be installed"
+        return
+    fi
+    for name in "${published[@]}"; do
+        [ "$name" = raftring-ctl ] || libraries+=("$name")
+    done
+    step "the items of $latest_release" describe_release && step "today's items" describe_libraries . "$logs/today" || return
+    for name in "${libraries[@]//-/_}"; do
+        # Without the release type, a version 0.8.0 would be allowed to break everything.
+        step "signatures of $name" cargo semver-checks --release-type minor \
+            --baseline-rustdoc "$logs/released/$name.json" --current-rustdoc "$logs/today/$name.json"
+    done
+}
