@@ -1,7 +1,5 @@
 //! What 0.4.0 (a152860e) has added.
 
-use std::fmt::Debug;
-
 use raftring::metrics::{ListedMember, MemberMetrics, ShardCounts, SpreadCounts};
 use raftring::{GetOptions, MemberId};
 
