@@ -34,6 +34,7 @@ mod ready;
 mod rebuild;
 mod record;
 mod recover_shards;
+mod removal;
 mod report;
 mod shard_calls;
 mod shard_health;
@@ -84,7 +85,7 @@ fn run(cli: Cli, out: &Output) -> Result<(), Problem> {
         Command::Wait { conditions, timeout, skip_failed } => {
             wait::run(&client()?, out, conditions, timeout, skip_failed)
         }
-        Command::Remove { url, yes } => changes::remove(&client()?, out, &url, yes),
+        Command::Remove { url, yes } => removal::run(&client()?, out, &url, yes),
         Command::CancelRemoval { url } => changes::cancel_removal(&client()?, out, &url),
         Command::Allow { url } => changes::allow(&client()?, out, &url),
         Command::TransferLeadership { url } => changes::transfer_leadership(&client()?, out, &url),
