@@ -286,12 +286,15 @@ impl Network {
 
     pub(crate) fn room(&mut self, end: End) -> io::Result<usize> {
         let connection = &mut self.connections[end.connection];
-        if connection.is_reset || connection.is_shut_down[end.side] {
+        let pipe = &mut connection.pipes[end.side];
+        let is_delayed = pipe.writable_at.is_some_and(|at| now() < at);
+        // No reset passes through the outage that holds a connect up. It would end the connect as a success.
+        let is_connecting = is_delayed && end.side == 0 && pipe.written == 0;
+        if connection.is_reset && !is_connecting || connection.is_shut_down[end.side] {
             return Err(ErrorKind::BrokenPipe.into());
         }
-        let pipe = &mut connection.pipes[end.side];
         let room = self.plan.socket_bytes_max.unwrap_or(usize::MAX).saturating_sub(pipe.unacked);
-        pipe.is_blocked = room == 0 || pipe.writable_at.is_some_and(|at| now() < at);
+        pipe.is_blocked = room == 0 || is_delayed;
         if pipe.is_blocked { Err(ErrorKind::WouldBlock.into()) } else { Ok(room) }
     }
 
