@@ -33,6 +33,18 @@ impl Connection {
 }
 
 impl Network {
+    /// True if the member that has this link is still writing its response to another hello of the same stream.
+    pub(crate) fn supersedes_a_link(&self, link: End) -> bool {
+        let is_urgent = |it: &Connection| find(&it.pipes[0].recorded, b"/message/").is_some();
+        let own = &self.connections[link.connection];
+        self.connections.iter().any(|other| {
+            other.members == [own.members[1 - link.side], own.members[link.side]]
+                && is_urgent(other) == is_urgent(own)
+                && other.after_link_head(1).is_some_and(<[u8]>::is_empty)
+                && other.is_waiting_to_write(1)
+        })
+    }
+
     /// Sees the bytes that this end writes next, and may change them.
     pub(crate) fn intercept(&mut self, end: End, bytes: &mut [u8]) {
         let plan = self.plan;

@@ -61,9 +61,6 @@ fn count_handshakes() {
         for connection in &network.connections {
             match connection.greeting() {
                 Some(Greeting::End(_)) => count("declined links", 1),
-                Some(_) if !connection.may_close && !connection.is_established[1] => {
-                    count("superseded links", 1)
-                }
                 _ => count("failed hellos", usize::from(connection.has_failed_hello())),
             }
         }

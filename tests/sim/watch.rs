@@ -35,6 +35,7 @@ impl Watch {
             if let Some(end) = after.filter(|_| before != after) {
                 end.with(|connection| connection.is_established[end.side] = true);
                 note(if end.is_link() { "links" } else { "streams" }, end);
+                count("superseded links", usize::from(network(|it| it.supersedes_a_link(end))));
             }
         }
         self.written = written;

@@ -112,6 +112,12 @@ pub(crate) struct End {
     pub(crate) side: usize,
 }
 
+impl Connection {
+    pub(crate) fn is_waiting_to_write(&self, side: usize) -> bool {
+        self.pipes[side].is_blocked && !self.is_reset && !self.is_shut_down[side]
+    }
+}
+
 impl Pipe {
     fn has_arrived(&self, at: Instant) -> bool {
         at <= now() && self.paused_until.is_none_or(|until| until <= now())
