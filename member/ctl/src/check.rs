@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::time::Duration;
 
 use raftring_member::status_report::Report;
 use raftring_member::tally::{Ruling, Witness, doubted_sources, tally};
@@ -23,6 +24,9 @@ use crate::survey::Survey;
 
 /// A removal stops comparing after so many shards at which a call has failed, because each such call may take a timeout.
 const FAILED_COMPARISONS_MAX: usize = 3;
+
+/// A removal waits so long for one digest. A state machine that hangs must not keep its member from being removed.
+const DIGEST_TIME_MAX: Duration = Duration::from_secs(30);
 
 /// What a check has found in one shard, or in a cluster without shards.
 #[derive(Default, Serialize)]
@@ -197,6 +201,7 @@ pub(crate) fn doubt_sources(client: &Client, survey: &Survey, shard: u16, url: &
 /// a wrong replica from being copied, and all others from being deleted. A member that does not respond deletes nothing.
 pub(crate) fn check_before_removal(client: &Client, survey: &Survey, url: &str) -> Result<(), Problem> {
     let Ok((_, leaving)) = survey.find(url) else { return Ok(()) };
+    let client = &client.with_order_time_max(DIGEST_TIME_MAX);
     let shards = 0..survey.view.shard_count().unwrap_or(0);
     let shards = Vec::from_iter(shards.filter(|shard| leaving.has_replica(*shard)));
     let failures = AtomicUsize::new(0);

@@ -27,6 +27,8 @@ pub(crate) struct Client {
     pub(crate) token: Option<String>,
     /// These options have no token.
     pub(crate) options: GetOptions,
+    /// How long an order may run at a member that responds. Without a limit, the member decides.
+    pub(crate) order_time_max: Option<Duration>,
     cores: Cores,
 }
 
@@ -56,7 +58,11 @@ impl Client {
             )));
         }
         let cores = Cores::start(&CoresConfig::unpinned(1)).map_err(|error| Exit::Failed.because(error))?;
-        Ok(Self { endpoints, token: token(settings)?, options, cores })
+        Ok(Self { endpoints, token: token(settings)?, options, order_time_max: None, cores })
+    }
+
+    pub(crate) fn with_order_time_max(&self, time: Duration) -> Self {
+        Self { order_time_max: Some(time), ..self.clone() }
     }
 
     /// Sends a POST if there is a body, and otherwise a GET.

@@ -182,6 +182,7 @@ impl Operation {
                 "the outcome is unknown ({cause}): it may take effect, now or later; see `raftring-ctl status`"
             )))
         };
+        let deadline = self.client.order_time_max.map(|time| Instant::now() + time);
         let mut response = self.begin(&order.to_string())?;
         // With `start` the order takes effect at most once, so it is repeated until the member has it.
         order["start"] = self.start.clone().into();
@@ -190,7 +191,7 @@ impl Operation {
         loop {
             let cause = match response.map(|reply| (reply.status, Outcome::of(&reply))) {
                 Ok((200, outcome)) => match &*outcome.state {
-                    "running" => None,
+                    "running" if deadline.is_none_or(|time| Instant::now() < time) => None,
                     "done" => return Ok(outcome),
                     "refused" => {
                         let Outcome { message, diagnosis, try_another, full: is_full, .. } = outcome;

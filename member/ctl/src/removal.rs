@@ -33,7 +33,10 @@ pub(crate) fn run(client: &Client, out: &Output, url: &str, is_confirmed: bool) 
     let order = |survey: &Survey| send(client, survey, Some(&url), &json!({"call": "remove", "url": url}));
     let result = match survey.view.cluster_kind() {
         ClusterKind::Spread if is_member => {
-            check_before_removal(client, &survey, &url)?;
+            // A command that is repeated only waits for the moves that have begun.
+            if !survey.view.leaving.contains(&url) {
+                check_before_removal(client, &survey, &url)?;
+            }
             drain::run(client, survey.clone(), &url, order)
         }
         _ => order(&survey),

@@ -1,10 +1,11 @@
 //! The commands for the application's state: its version, checks, rebuilds, and a poison write.
 
-use std::fs;
+use std::fs::{self, File};
 use std::sync::atomic::Ordering::SeqCst;
+use std::sync::mpsc;
 
 use raftring_member::Layout;
-use raftring_testkit::wait_for;
+use raftring_testkit::{Process, wait_for};
 use serde_json::{Value, json};
 
 use crate::fixtures::Site;
@@ -123,6 +124,31 @@ fn a_removal_finds_a_hidden_difference_and_keeps_the_right_replicas() {
     for check in checks.as_array().expect("a list") {
         assert!([json!([]), json!([odd])].contains(&check["different"]), "{check}");
     }
+}
+
+#[test]
+#[ignore = "long"]
+fn a_member_whose_state_machine_hangs_is_removed_without_its_digest() {
+    let site = Site::new();
+    let members = start_with(&site, "data", 0..4, Layout::spread(1, 3), |_, _| {});
+    site.expect(0, "wait --balanced --can-lose-voter");
+    members[0].write_all();
+    let replica_of = |member: &Running| member.shards.all().next()?.local();
+    let (at, replica) =
+        members.iter().enumerate().find_map(|(at, it)| Some((at, replica_of(it)?))).expect("a replica");
+    let (hangs, has_hung) = mpsc::channel();
+    let (release, released) = mpsc::channel::<()>();
+    let _read = replica.read(move |_| hangs.send(()).map(|()| released.recv().is_ok()).is_ok());
+    has_hung.recv().expect("the read begins");
+
+    let notes = File::create(site.path("notes")).expect("a file");
+    let _removal = Process::spawn(site.command(&format!("remove --yes {}", site.url(at))).stderr(notes));
+    wait_for("the removal goes on", || {
+        fs::read_to_string(site.path("notes"))
+            .ok()
+            .filter(|notes| notes.contains("1 shard could not be compared"))
+    });
+    drop(release);
 }
 
 #[test]
