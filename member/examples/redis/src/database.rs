@@ -200,6 +200,7 @@ impl Forest {
 
     /// Rewrites the tree if that frees a large enough share of it, and the disk has room for the rest.
     fn collect_garbage(&self, tree: &Tree, divisor: u64) {
+        tree.recount_if_due();
         let rest = tree.live_bytes() + tree.memtable_bytes() + GARBAGE_BYTES_MIN;
         if tree.garbage_bytes() > GARBAGE_BYTES_MIN.max(tree.table_bytes() / divisor) && self.has_room(rest) {
             tree.compact_fully();

@@ -104,14 +104,17 @@ impl Rows {
     }
 
     pub(crate) fn put(&mut self, applied: u64, name: &[u8], record: &Record) {
-        let old = self.tree.get(&row_key(name));
         let row = encode(record);
+        // The former row of a tree with an index must be read, because it may have an entry there.
+        let weight = if self.first_expiry.is_some() { 1 } else { self.tree.weight(applied, row.len()) };
+        let old = if weight > 0 { self.tree.get(&row_key(name)) } else { None };
         let mut changes = Vec::from_iter(old.as_ref().and_then(|old| unindex(name, old)));
         changes.extend(self.index(name, &row));
         changes.push(Change {
             key: row_key(name),
             value: Some(row),
             former_length: old.map(|old| old.len()),
+            weight,
         });
         self.commit(applied, changes);
     }
@@ -180,7 +183,7 @@ impl Rows {
         if self.first_expiry.as_ref().is_none_or(|first| key < *first) {
             self.first_expiry = Some(key.clone());
         }
-        Some(Change { key, value: Some(index_value(row)), former_length: None })
+        Some(Change { key, value: Some(index_value(row)), former_length: None, weight: 1 })
     }
 
     fn commit(&self, applied: u64, changes: Vec<Change>) {
@@ -201,5 +204,5 @@ fn index_value(row: &[u8]) -> Vec<u8> {
 }
 
 const fn deletion(key: Vec<u8>, length: usize) -> Change {
-    Change { key, value: None, former_length: Some(length) }
+    Change { key, value: None, former_length: Some(length), weight: 1 }
 }

@@ -33,6 +33,7 @@ use lsm_tree::config::PinningPolicy;
 use lsm_tree::{
     AbstractTree, AnyTree, Cache, Config, DescriptorTable, Guard, SeqNo, SequenceNumberCounter, Slice,
 };
+use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{lock, migration};
 
@@ -60,12 +61,23 @@ const LEVELS: usize = 7;
 /// and the filter.
 const ROW_OVERHEAD_BYTES: usize = 24;
 
+/// Reading each overwritten row costs a third of a cluster's rate. So in a tree with many small rows only one write in so many
+/// reads, and its change of the live bytes stands for the others too.
+const WRITES_PER_SAMPLE: u64 = 16;
+const SAMPLED_ROWS_MIN: usize = 4096;
+const SAMPLED_ROW_BYTES_MAX: usize = 4 << 10;
+
+/// The error of the samples grows, so the live bytes are counted again after so many unread writes for each row.
+const UNREAD_WRITES_PER_ROW: u64 = 4;
+
 pub(crate) struct Change {
     pub(crate) key: Vec<u8>,
     /// A change without a value deletes the row.
     pub(crate) value: Option<Vec<u8>>,
     /// The length of the value that the row has had, if there was one.
     pub(crate) former_length: Option<usize>,
+    /// How often the change counts for the live bytes. It is 1 except in [samples](Tree::weight).
+    pub(crate) weight: u64,
 }
 
 /// About the space that a row takes in a table.
@@ -124,8 +136,11 @@ pub(crate) struct Tree {
     head: Mutex<Head>,
     has_new_tables: AtomicBool,
     compaction: Arc<Mutex<()>>,
-    /// The [`row_bytes`] of all rows that are neither deleted nor overwritten. Only the writer changes it.
+    /// The [`row_bytes`] of all rows that are neither deleted nor overwritten.
     live_bytes: AtomicU64,
+    has_many_small_rows: AtomicBool,
+    /// The writes of weight 0 since the live bytes were counted.
+    unread_writes: AtomicU64,
     /// False from a full compaction until the next change. So no wrong estimate has a tree rewritten again and again.
     has_changed: AtomicBool,
 }
@@ -144,6 +159,10 @@ fn numbers_in(lsm: &AnyTree, key: &[u8]) -> lsm_tree::Result<Vec<u64>> {
 fn count_live_bytes(lsm: &AnyTree) -> lsm_tree::Result<u64> {
     let rows = lsm.range([APPLIED[0] + 1].., LATEST, None).map(Guard::into_inner);
     rows.map(|row| row.map(|(key, value)| row_bytes(key.len(), value.len()))).sum()
+}
+
+fn has_many_small_rows(lsm: &AnyTree) -> bool {
+    lsm.approximate_len() >= SAMPLED_ROWS_MIN.max(lsm.disk_space() as usize / SAMPLED_ROW_BYTES_MAX)
 }
 
 impl Tree {
@@ -170,6 +189,8 @@ impl Tree {
             has_new_tables: true.into(),
             compaction: Arc::clone(&shared.compaction),
             live_bytes: live_bytes.into(),
+            has_many_small_rows: has_many_small_rows(&lsm).into(),
+            unread_writes: 0.into(),
             has_changed: true.into(),
             lsm,
         })
@@ -206,13 +227,45 @@ impl Tree {
         rows
     }
 
+    /// The weight of the write with this index, which replaces a row. With 0 the caller need not read the former row.
+    pub(crate) fn weight(&self, index: u64, value_length: usize) -> u64 {
+        if value_length > SAMPLED_ROW_BYTES_MAX || !self.has_many_small_rows.load(Relaxed) {
+            return 1;
+        }
+        if xxh3_64(&index.to_le_bytes()).is_multiple_of(WRITES_PER_SAMPLE) {
+            return WRITES_PER_SAMPLE;
+        }
+        self.unread_writes.fetch_add(1, Relaxed);
+        0
+    }
+
+    pub(crate) fn recount_if_due(&self) {
+        if self.unread_writes.load(Relaxed) > UNREAD_WRITES_PER_ROW * self.lsm.approximate_len() as u64 {
+            self.recount();
+        }
+    }
+
+    /// Corrects the live bytes, while writes go on.
+    fn recount(&self) {
+        let mut head = lock(&self.head);
+        let rows = self.range(vec![APPLIED[0] + 1]..);
+        let estimate = self.live_bytes();
+        self.unread_writes.store(0, Relaxed);
+        self.seal_at(&mut head);
+        drop(head);
+        let counted: u64 = rows.map(|(key, value)| row_bytes(key.len(), value.len())).sum();
+        let _head = lock(&self.head);
+        self.live_bytes.store((self.live_bytes() + counted).saturating_sub(estimate), Relaxed);
+    }
+
     /// Makes the changes of the write with the index `applied`.
     pub(crate) fn commit(&self, applied: u64, changes: Vec<Change>) {
         let mut head = lock(&self.head);
         let mut live_bytes = self.live_bytes();
         self.has_changed.fetch_or(!changes.is_empty(), Relaxed);
-        for Change { key, value, former_length } in changes {
-            let bytes = |length: Option<usize>| length.map_or(0, |length| row_bytes(key.len(), length));
+        for Change { key, value, former_length, weight } in changes {
+            let bytes =
+                |length: Option<usize>| length.map_or(0, |length| weight * row_bytes(key.len(), length));
             live_bytes =
                 (live_bytes + bytes(value.as_ref().map(Vec::len))).saturating_sub(bytes(former_length));
             match value {
@@ -261,6 +314,7 @@ impl Tree {
         }
         or_exit(self.lsm.flush(&flushing, LATEST));
         self.has_new_tables.store(true, Relaxed);
+        self.has_many_small_rows.store(has_many_small_rows(&self.lsm), Relaxed);
     }
 
     /// Waits for a compaction that is under way, and returns when the first level has room for another run.
@@ -286,6 +340,7 @@ impl Tree {
             self.sync();
             or_exit(self.lsm.drop_range::<&[u8], _>(..));
             self.live_bytes.store(0, Relaxed);
+            self.unread_writes.store(0, Relaxed);
             // The tree deletes its old files at its next flush.
             self.commit(0, Vec::new());
             self.sync();
@@ -355,6 +410,9 @@ impl Tree {
     /// Rewrites the tree without its deleted and overwritten rows.
     pub(crate) fn compact_fully(&self) {
         self.has_changed.store(false, Relaxed);
+        if self.unread_writes.load(Relaxed) > 0 {
+            self.recount();
+        }
         self.sync();
         let _compaction = lock(&self.compaction);
         or_exit(self.lsm.major_compact(TABLE_BYTES, LATEST));

@@ -50,7 +50,7 @@ fn write_forever(seed: u64, dir: &Path) -> ! {
             let index = tree.applied() + 1;
             let (key, value) = write_at(seed, index);
             let former_length = tree.get(&key).map(|old| old.len());
-            tree.commit(index, vec![Change { key, value, former_length }]);
+            tree.commit(index, vec![Change { key, value, former_length, weight: 1 }]);
             match index % 3 {
                 0 => drop(tree.frozen_range(..)),
                 1 => _ = tree.seal_if_above(1),
@@ -119,4 +119,31 @@ fn a_killed_tree_opens_and_has_every_durable_write() {
             assert_eq!(tree.live_bytes(), count_live_bytes(&tree.lsm).expect("the tables"), "seed {seed}");
         }
     }
+}
+
+#[test]
+fn samples_estimate_the_live_bytes_until_a_full_compaction_counts_them() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let tree = Tree::open(dir.path(), &Shared::new()).expect("the tree opens");
+    let mut random = Rng::with_seed(1);
+    let mut reads = 0;
+    for index in 1..=30_000 {
+        let key = [&[1], &random.u16(..20_000).to_be_bytes()[..]].concat();
+        let value = vec![0; random.usize(..200)];
+        let weight = tree.weight(index, value.len());
+        let former_length = (weight > 0).then(|| tree.get(&key)).flatten().map(|row| row.len());
+        reads += u32::from(weight > 0);
+        tree.commit(index, vec![Change { key, value: Some(value), former_length, weight }]);
+        if index == 6_000 {
+            tree.sync();
+        }
+    }
+    let counted = count_live_bytes(&tree.lsm).expect("the tables");
+    assert!(
+        reads < 8_000 && tree.live_bytes().abs_diff(counted) < counted / 10,
+        "{reads}, {}",
+        tree.live_bytes()
+    );
+    tree.compact_fully();
+    assert_eq!(tree.live_bytes(), counted);
 }
