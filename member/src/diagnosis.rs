@@ -448,7 +448,7 @@ impl Refusal {
                 format!("the replica at {url} is behind its leader, so it cannot be copied"),
                 [Cure::Retry, Cure::ChooseReplica],
             )
-            .advise("check again, because a snapshot may replace its state, or choose another replica"),
+            .advise("check again, or choose another replica and rebuild this one, which keeps its state"),
             Self::NeedsFailedReplicas { shard, urls, cause } => Diagnosis::new(
                 "needs_failed_replicas",
                 format!(
@@ -595,6 +595,12 @@ impl Failure {
                 [Cure::CorrectArguments],
             )
             .continue_with("; give all bytes of the backup, unchanged"),
+            Self::DifferentAndBehind => Diagnosis::new(
+                "different_and_behind",
+                "its state differs from the others and lags, and no snapshot may replace it",
+                [Cure::Rejoin],
+            )
+            .advise("keep a copy of this member's directory, and start it with an empty one"),
             Self::Unrestored => Diagnosis::new(
                 "unrestored",
                 "a restore into this directory has failed or was interrupted",

@@ -91,14 +91,14 @@ pub(crate) fn check_room(dir: &impl Dir, bytes: u64, reserve: u64) -> io::Result
 }
 
 /// Writes the file `part`, and renames it to `name`. After a crash, `name` is either the former file or the complete new one.
-pub(crate) fn replace<F: Dir, E: From<io::Error>>(
+pub(crate) fn replace<F: Dir, T, E: From<io::Error>>(
     dir: &F,
     part: &str,
     name: &str,
-    write: impl FnOnce(&F::File) -> Result<(), E>,
-) -> Result<(), E> {
+    write: impl FnOnce(&F::File) -> Result<T, E>,
+) -> Result<T, E> {
     let file = dir.create(part)?;
-    write(&file)?;
+    let written = write(&file)?;
     if Rule::FileIsSynced.holds() {
         file.sync()?;
     }
@@ -106,7 +106,7 @@ pub(crate) fn replace<F: Dir, E: From<io::Error>>(
     if Rule::DirectoryIsSynced.holds() {
         dir.sync()?;
     }
-    Ok(())
+    Ok(written)
 }
 
 pub(crate) fn deleted(file: impl fmt::Display) -> io::Error {

@@ -100,6 +100,7 @@ pub(crate) fn failures() -> Vec<Failure> {
         Failure::Unrestored,
         Failure::Clock,
         Failure::Diverged(7),
+        Failure::DifferentAndBehind,
         Failure::Open(io_error()),
         Failure::WouldDeadlock,
         Failure::Elsewhere(text()),

@@ -42,6 +42,7 @@ impl Failure {
             | Self::NotEmpty
             | Self::OtherCluster { .. }
             | Self::StateAhead(_)
+            | Self::DifferentAndBehind
             | Self::Unrestored => NEEDS_OPERATOR,
             Self::Clock
             | Self::Damaged(_)

@@ -384,8 +384,10 @@ pub(crate) enum Rule {
     QueryUsesLeadersClock,
     /// Rows of a shared database are deleted only after the journal's manifest has released their replica.
     OnlyReleasedRowsAreDeleted,
-    /// The rows of a released replica stay while its directory is kept.
+    /// The rows of a kept replica stay until its directory has its state.
     KeptReplicaKeepsRows,
+    /// No snapshot replaces a state that differs.
+    DifferentStateIsNotReplaced,
     /// A snapshot has the kept answers.
     AnswersAreInSnapshot,
     /// A submitted write is not refused after an attempt with an unknown outcome.

@@ -30,10 +30,11 @@ pub(crate) fn verify(
     let backup = open(file, "verifying")?;
     let found = match part {
         Some(part) => part.inspect(backup),
-        None => inspect_backup(backup).map_err(|failure| suggest_part(file, failure)),
+        None => inspect_backup(backup)
+            .or_else(|failure| inspect_kept(file).ok_or_else(|| suggest_part(file, failure))),
     };
     let found = found.map_err(|failure| Problem::of_file(file, failure))?;
-    let InspectedBackup { name, index, last_write, shards, replicas, .. } = found;
+    let InspectedBackup { name, index, last_write, shards, replicas, kept_shard, .. } = found;
     if let Some(expected) = expected.filter(|expected| *expected != name) {
         return Err(Exit::Failed
             .because(format!("it is of cluster {name:?}, not of {expected:?}"))
@@ -56,6 +57,12 @@ pub(crate) fn verify(
         json["replicas"] = replicas.into();
         contents += &format!(", which are spread with {replicas} replicas each");
     }
+    if let Some(shard) = kept_shard {
+        json["kept_shard"] = shard.into();
+        let verdict =
+            format!("The state of the kept replica is whole. It is shard {shard} of {contents}.{last}");
+        return out.say(&json, &[&verdict, "`restore --fill-from` takes any other shards from a backup."]);
+    }
     let verdict = match part {
         Some(part) => {
             json["part"] = part.to_string().into();
@@ -66,6 +73,13 @@ pub(crate) fn verify(
     out.say(&json, &[&verdict, NO_CUT])
 }
 
+/// The state of a kept replica is whole without the other shards. This reads the file again, which is impossible for a pipe.
+fn inspect_kept(path: &Path) -> Option<InspectedBackup> {
+    let inspect = |shards: &[u16]| inspect_backup_shards(open(path, "verifying").ok()?, shards).ok();
+    let shard = path.is_file().then(|| inspect(&[]))??.kept_shard?;
+    inspect(&[shard])
+}
+
 /// Adds advice if the file at `path` was read as a whole backup, and is a part.
 fn suggest_part(path: &Path, failure: Failure) -> Failure {
     match failure {
@@ -73,7 +87,7 @@ fn suggest_part(path: &Path, failure: Failure) -> Failure {
             Failure::Backup(format!("{cause}: give --part, or join all parts with `cat`"))
         }
         Failure::Backup(cause) if only_lacks_shards(path) => Failure::Backup(format!(
-            "{cause}; its other shards are whole: after `backup --skip-failed`, restore it with --fill-from"
+            "{cause}; its other shards are whole: after `backup --skip-failed`, or for a kept replica, restore it with --fill-from"
         )),
         failure => failure,
     }

@@ -79,8 +79,7 @@ impl<'a> ShardHealth<'a> {
             let names = Some(shards.set_aside()).filter(|names| !names.is_empty())?;
             Some(format!(
                 "{url} keeps replicas in its data directory that may have writes which a recovery has lost: {}; list those \
-                 with `log DIRECTORY` on its machine, and delete a directory only once you have saved what you need: with a shared \
-                 database, deleting or moving it deletes its rows",
+                 with `log DIRECTORY` on its machine, and delete a directory only once you have saved what you need",
                 short_names(names)
             ))
         });
@@ -95,6 +94,7 @@ impl<'a> ShardHealth<'a> {
     /// A removal is advised only while the root group and all shards `have_leaders`.
     pub(crate) fn notes(&self, have_leaders: bool) -> Vec<String> {
         let mut notes = Vec::from_iter(self.under_replicated_line().into_iter().chain(self.kept_lines()));
+        notes.extend(self.unsaved_lines());
         let Some(Spread { moving, moves_left, obstacle, absent, suspended_until, .. }) = self.spread else {
             return notes;
         };
@@ -124,12 +124,29 @@ impl<'a> ShardHealth<'a> {
     fn kept_lines(&self) -> impl Iterator<Item = String> {
         self.reports.iter().filter(|(_, shards)| !shards.kept.is_empty()).map(|(url, shards)| {
             let describe = |(name, bytes): &(String, u64)| format!("{name} ({})", HumanBytes(*bytes));
+            let contents = match shards.unsaved.as_deref() {
+                Some([]) => "each has its state in state.backup, which `restore --fill-from` takes, and may be moved away",
+                Some(_) => "those with the file state.backup are complete",
+                None => "their rows in a shared database are not counted, and moving a directory deletes them",
+            };
             format!(
-                "{url} keeps former replicas: {}, not counting their rows in a shared database; once you know that the right state \
-                 serves, run `rm -r {}` in its data directory, and likewise for any others",
+                "{url} keeps former replicas: {}; {contents}; once you know that the right state serves, run `rm -r {}` in its data \
+                 directory, and likewise for any others",
                 short_names(&Vec::from_iter(shards.kept.iter().map(describe))),
                 shards.kept[0].0
             )
+        })
+    }
+
+    fn unsaved_lines(&self) -> impl Iterator<Item = String> {
+        self.reports.iter().filter_map(|(url, shards)| {
+            let names = shards.unsaved.as_deref().filter(|names| !names.is_empty())?;
+            Some(format!(
+                "{url} has not saved the state of some former replicas, so these files keep their rows in a shared database: {}; \
+                 put back a directory that you have moved, or see the member's log for the cause; to give a state up, delete both \
+                 its directory and that file",
+                short_names(names)
+            ))
         })
     }
 

@@ -5,6 +5,8 @@ use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
 
+use rustix::fs::FlockOperation;
+
 use crate::cluster::gap::Origin;
 use crate::cluster::listing::list;
 use crate::cluster::recover::{NO_RECOVERY, inspect_in, recover_in};
@@ -15,7 +17,7 @@ use crate::shards::storage::listing::{NAME_A_SHARD, read_replica_log};
 use crate::shards::storage::names::{STATE, replica_of};
 use crate::shards::storage::part::Part;
 use crate::shards::storage::restore::{self, restore_in, restore_part_in};
-use crate::shards::storage::set_aside;
+use crate::shards::storage::{kept_state, set_aside};
 use crate::snapshot::base::MemberBase;
 use crate::system::directory::Directory;
 use crate::system::host::{random_id, wall_clock};
@@ -61,7 +63,7 @@ pub fn read_log(
 }
 
 /// Returns the state of a replica that was [set aside](crate::ShardHealth::set_aside), to salvage writes that a
-/// [recovery](crate::Shard::recover) has lost. The member may run meanwhile.
+/// [recovery](crate::Shard::recover) has lost. The member may run meanwhile, and the call waits while it saves that state.
 ///
 /// `open` gets the directory of the state's own files, and opens the state as at a start. The state then gets all writes in the
 /// replica's log, also those that were never acknowledged. A state with its own files stores the writes there, and nothing else
@@ -82,7 +84,9 @@ pub fn read_set_aside<S: StateMachine>(
 ) -> Result<S, Failure> {
     let path = existing(dir.as_ref()).map_err(|_| set_aside::not_set_aside())?;
     let open = || open(&path.join(STATE)).map_err(|error| Failure::Open(Arc::new(error)));
-    set_aside::read_state(&Directory::lock_to_read(path)?, open)
+    let dir = Directory::lock_to_read(path)?;
+    let _exclusive = dir.lock_state(FlockOperation::LockExclusive);
+    kept_state::read(&dir, open)
 }
 
 /// Turns the data directory of a stopped member into a new cluster, whose only member is at `url`. This is for a cluster

@@ -470,8 +470,12 @@ impl<S: StateMachine> Applier<S> {
         Ok(())
     }
 
-    fn checkpoint(&mut self, request: CheckpointRequest, dir: &impl Dir) -> Result<Outcome, Failure> {
-        let CheckpointRequest { snapshot, file, may_copy, reserve } = request;
+    pub(crate) fn checkpoint(
+        &mut self,
+        request: CheckpointRequest,
+        dir: &impl Dir,
+    ) -> Result<Outcome, Failure> {
+        let CheckpointRequest { snapshot, file, may_copy, reserve, kept_replica } = request;
         assert_eq!(
             snapshot.index, self.reached.index,
             "a checkpoint is requested for another entry than the last one"
@@ -509,7 +513,8 @@ impl<S: StateMachine> Applier<S> {
             return Ok(Outcome::Report(Report::NotSynced));
         }
         let reserve = reserve.max(manifest_bytes);
-        let attempt = Attempt { checkpoint, reserve, saving: Arc::clone(&self.progress.saving) };
+        let attempt =
+            Attempt { checkpoint, reserve, saving: Arc::clone(&self.progress.saving), kept_replica };
         Ok(match catching(|| Ok(self.state.frozen_view().or_else(|| self.view_of_copy(may_copy)))) {
             Ok(Some(save)) => Outcome::View(Box::new(StateView { save, attempt })),
             Ok(None) => Outcome::Report(attempt.run(dir, |to| self.state.save(to))?),

@@ -138,7 +138,7 @@ impl Saving {
     }
 
     /// Fails if snapshots are cancelled.
-    pub(super) fn check(&self) -> io::Result<()> {
+    pub(crate) fn check(&self) -> io::Result<()> {
         if self.is_cancelled.load(Relaxed) { Err(io::Error::other("the member is stopping")) } else { Ok(()) }
     }
 }

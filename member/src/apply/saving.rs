@@ -11,7 +11,8 @@ use crate::disk::{Dir, check_room};
 use crate::error::catching;
 use crate::rules::Rule;
 use crate::snapshot::checkpoint::Checkpoint;
-use crate::snapshot::snapshot_file;
+use crate::snapshot::{kept_backup, snapshot_file};
+use crate::wire::hello::Identity;
 
 /// The cure for a snapshot that is newer than its index.
 pub(crate) const FREEZE_COPY: &str = "let `StateMachine::copy` return a frozen view or `None`, and check that later writes do not change a `frozen_view`";
@@ -27,6 +28,7 @@ pub(crate) struct Attempt {
     /// The bytes that must stay free on the volume.
     pub(crate) reserve: u64,
     pub(crate) saving: Arc<Saving>,
+    pub(crate) kept_replica: Option<Identity>,
 }
 
 impl Attempt {
@@ -59,11 +61,15 @@ impl Attempt {
             self.saving.bytes.store(offset + bytes, Relaxed);
             Ok(())
         };
-        snapshot_file::write_checked(dir, &self.checkpoint.head, &before_write, |to| {
+        let save = |to: &mut dyn Write| {
             let mut to = CancellableWriter { to, saving: &self.saving, error: None };
             let saved = save(&mut to);
             to.error.map_or(saved, Err)
-        })
+        };
+        match &self.kept_replica {
+            Some(identity) => kept_backup::write(dir, identity, &self.checkpoint, &before_write, save),
+            None => snapshot_file::write_checked(dir, &self.checkpoint.head, &before_write, save),
+        }
     }
 }
 

@@ -7,6 +7,7 @@ use super::progress::Position;
 use crate::pending::Reply;
 use crate::snapshot::checkpoint::{Checkpoint, SnapshotMeta};
 use crate::wire::command::Command;
+use crate::wire::hello::Identity;
 use crate::{ClientId, Error, Refusal, StateMachine};
 
 /// Answers a read from the state, or with an error.
@@ -47,6 +48,8 @@ pub(crate) struct CheckpointRequest {
     pub(crate) may_copy: bool,
     /// The bytes that the snapshot file must leave free on the volume.
     pub(crate) reserve: u64,
+    /// With this identity the file becomes the [backup of a kept replica](crate::snapshot::kept_backup).
+    pub(crate) kept_replica: Option<Identity>,
 }
 
 /// Whether a checkpoint writes a snapshot file.

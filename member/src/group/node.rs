@@ -104,6 +104,8 @@ pub(crate) struct Node<S: StateMachine> {
     state_watch: StateWatch,
     readiness: ReadinessTracker,
     failover: Failover,
+    /// The last pre-vote since the last tick. Raft ignores one that arrives just before this node notices the leader's exit.
+    last_pre_vote: Option<Box<raftring::Message>>,
     /// When a cluster that was recovered from this cluster last sent its notice.
     superseded_at: Option<Duration>,
 
@@ -164,6 +166,7 @@ impl<S: StateMachine> Node<S> {
             state_watch: StateWatch::default(),
             readiness: ReadinessTracker::default(),
             failover: Failover::default(),
+            last_pre_vote: None,
             superseded_at: None,
             clock: Clock::default(),
             ticker: Ticker::new(now.elapsed, config.tick()),
@@ -352,6 +355,7 @@ impl<S: StateMachine> Node<S> {
         self.review_marks()?;
         election_order::adjust_timeout(&mut self.state, self.health_tracker.is_suspect());
         self.failover.before_tick(&mut self.state.raft);
+        self.last_pre_vote = None;
         raft_rs::tick(self)?;
         self.state.ticks += 1;
         self.clock.tick(self.state.tick);
@@ -471,7 +475,12 @@ impl<S: StateMachine> Node<S> {
         let has_reported = self.state.peers.has_reported(id);
         self.state.peers.note_refused(id);
         let preferred = Vec::from_iter(election_order::preferred(&self.state));
-        if self.failover.forget_leader_preferring(&mut self.state.raft, id, &preferred) || has_reported {
+        let has_forgotten = self.failover.forget_leader_preferring(&mut self.state.raft, id, &preferred);
+        if let Some(pre_vote) = self.last_pre_vote.take_if(|_| has_forgotten) {
+            // The first step has handled any error of this message.
+            let _ = raft_rs::step(&mut self.state.raft, *pre_vote);
+        }
+        if has_forgotten || has_reported {
             self.publish();
             self.state.raft.ping();
         }

@@ -23,6 +23,7 @@ use crate::pending::Calls;
 use crate::shards::health::member_reports::{LastReports, MemberReports};
 use crate::shards::storage::budget::Budget;
 use crate::shards::storage::disk_space::DiskSpace;
+use crate::shards::storage::set_aside::KeptReplicas;
 use crate::wire::ids::{MemberId, ReplicaId};
 use crate::wire::membership::Membership;
 use crate::wire::report::MemberReport;
@@ -42,8 +43,7 @@ pub(crate) struct ReplicaRegistry {
     /// that time is not known.
     clock_offsets: Vec<AtomicU64>,
     drained_shards: AtomicUsize,
-    /// The name and the bytes of each directory of a former replica.
-    kept: Mutex<Vec<(String, u64)>>,
+    kept: Mutex<KeptReplicas>,
 }
 
 /// This member's replica of one shard.
@@ -283,12 +283,12 @@ impl ReplicaRegistry {
     }
 
     /// The directories of the replicas that are set aside, as last listed.
-    pub(super) fn kept(&self) -> Vec<(String, u64)> {
+    pub(crate) fn kept(&self) -> KeptReplicas {
         lock(&self.kept).clone()
     }
 
-    pub(super) fn publish_kept(&self, directories: Vec<(String, u64)>) {
-        *lock(&self.kept) = directories;
+    pub(super) fn publish_kept(&self, kept: KeptReplicas) {
+        *lock(&self.kept) = kept;
     }
 
     /// A worker calls this at each turn while the journal hangs.

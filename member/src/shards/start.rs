@@ -37,7 +37,11 @@ pub(crate) struct Opening<D: Dir> {
 impl<D: Dir> Opening<D> {
     pub(crate) fn new(dir: &D, config: &Config) -> Result<Self, Failure> {
         let member = files::find_member(dir, config)?;
-        Ok(Self { member, files: files::open(dir, config.log_bytes, member)? })
+        let files = files::open(dir, config.log_bytes, member)?;
+        for surprise in &files.surprises {
+            slog::warn!(config.logger, "the directory of no present replica was found: {}", surprise);
+        }
+        Ok(Self { member, files })
     }
 
     pub(crate) fn keys(&self) -> PublishedKeys {
@@ -73,7 +77,7 @@ pub(crate) fn keep_replicas_of_removed(dir: &impl Dir, config: &Config, member: 
         Ok(_) => slog::warn!(
             config.logger,
             "this member was removed with replicas, which are set aside in {}/set-aside-*: if their shards were recovered, they may \
-             have the only copy of some writes; list those with `raftring-ctl log`, or read a state with `read_set_aside`",
+             have the only copy of some writes; list those with `raftring-ctl log`, or restore their state.backup",
             path.display()
         ),
         Err(failure) => slog::warn!(

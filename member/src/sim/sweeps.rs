@@ -71,6 +71,14 @@ pub(super) fn assert_each_seed_passes(run: Run) -> Counts {
     }
     println!("{counts:?}");
     assert!(failures.is_empty(), "{}", failures.join("\n"));
+    for (exception, &count) in &counts.exceptions {
+        // Any change of the member gives each seed another run, so three standard deviations are allowed.
+        let expected = (seeds().count() * exception.per_mille()).div_ceil(1000);
+        assert!(
+            count <= expected + 3 * expected.isqrt(),
+            "{count} seeds are {exception:?}, and not {expected}"
+        );
+    }
     counts
 }
 

@@ -60,9 +60,33 @@ pub(crate) struct Label {
     /// The version of the application to which the cluster had switched, as far as the group knew.
     #[prost(uint32, tag = "11")]
     pub(crate) app_version: u32,
+    /// Only the backup of a [kept replica](super::kept_backup) has this field, which is never empty there.
+    #[prost(bytes = "vec", tag = "12")]
+    pub(super) kept_padding: Vec<u8>,
 }
 
 impl Label {
+    pub(super) fn of(identity: &Identity, checkpoint: &Checkpoint, file_bytes: u64) -> Self {
+        let SnapshotMeta { index, term, ref membership } = checkpoint.snapshot;
+        let app_version = membership.app_version.max(checkpoint.head.app_version);
+        let has_foreign_keys = checkpoint.head.has_foreign_keys;
+        let protocol = if app_version > 0 || has_foreign_keys {
+            PROTOCOL_OF_APP_VERSIONS
+        } else {
+            membership.protocol().min(PROTOCOL_OF_PACKS)
+        };
+        let name = identity.name.clone();
+        let mut label = Self { name, index, term, protocol, file_bytes, app_version, ..Self::default() };
+        if let Identity { shard: Some(shard), shards, cluster, replicas, .. } = *identity {
+            label = Self { shards, shard, cluster, replicas, has_foreign_keys, ..label };
+        }
+        label
+    }
+
+    pub(super) const fn is_of_kept_replica(&self) -> bool {
+        !self.kept_padding.is_empty()
+    }
+
     /// The bytes of a backup before its snapshot file.
     pub(super) fn to_bytes(&self) -> Vec<u8> {
         let offset = if self.shards > 0 { SHARDS_OFFSET } else { 0 };
@@ -101,23 +125,10 @@ pub struct Backup {
 
 impl Backup {
     pub(crate) fn new(identity: &Identity, checkpoint: &Checkpoint, file: Box<dyn Read + Send>) -> Self {
-        let SnapshotMeta { index, term, ref membership } = checkpoint.snapshot;
         let file_bytes = checkpoint.file_bytes.expect("a backup has a snapshot");
-        let app_version = membership.app_version.max(checkpoint.head.app_version);
-        let has_foreign_keys = checkpoint.head.has_foreign_keys;
-        let protocol = if app_version > 0 || has_foreign_keys {
-            PROTOCOL_OF_APP_VERSIONS
-        } else {
-            membership.protocol().min(PROTOCOL_OF_PACKS)
-        };
-        let name = identity.name.clone();
-        let mut label = Label { name, index, term, protocol, file_bytes, app_version, ..Label::default() };
-        if let Identity { shard: Some(shard), shards, cluster, replicas, .. } = *identity {
-            label = Label { shards, shard, cluster, replicas, has_foreign_keys, ..label };
-        }
-        let start = label.to_bytes();
+        let start = Label::of(identity, checkpoint, file_bytes).to_bytes();
         Self {
-            index: index + checkpoint.head.shift,
+            index: checkpoint.snapshot.index + checkpoint.head.shift,
             size: start.len() as u64 + file_bytes,
             label: Cursor::new(start),
             file: VerifyingReader::new(file, file_bytes),
@@ -201,6 +212,8 @@ pub struct InspectedBackup {
     pub shards: u16,
     /// The number of replicas of each shard if the shards are [spread](crate::Layout::spread), and otherwise 0.
     pub replicas: u8,
+    /// The shard with which the backup begins, if that is the state of a [kept replica](crate::ShardHealth::kept).
+    pub kept_shard: Option<u16>,
 }
 
 /// Reads the whole backup of any cluster, checks that it is complete and intact, and describes it. The call stores nothing.
@@ -251,6 +264,7 @@ fn inspect_shards(
     let name = first.name.clone();
     let shards = first.shards as u16;
     let replicas = first.replicas as u8;
+    let kept_shard = first.is_of_kept_replica().then_some(first.shard as u16);
     let mut index = 0;
     let mut last_write = None;
     read_some_parts(first, backup, is_needed, |_, file| {
@@ -259,7 +273,7 @@ fn inspect_shards(
         last_write = head.last_write_time().max(last_write);
         Ok(())
     })?;
-    Ok(InspectedBackup { name, index, last_write, shards, replicas })
+    Ok(InspectedBackup { name, index, last_write, shards, replicas, kept_shard })
 }
 
 /// Reads a snapshot file to its end, and returns its head.

@@ -41,6 +41,7 @@ pub fn split_backup<R: Read + Seek>(mut backup: R, shards: u16) -> Result<impl R
 /// # Errors
 /// [`Failure::Backup`] if a backup cannot be read, or the backups are of two clusters. A restored cluster counts as another one.
 /// Also if the backups may be in the wrong order: `older` is ahead in a shard that both have, or supplies no shard.
+/// The state of a [kept replica](crate::ShardHealth::kept) in `backup` may be behind.
 /// [`Failure::Layout`] if a backup has no shards, or `shards` is no multiple of the present number.
 pub fn fill_backup<R: Read + Seek>(
     mut backup: R,
@@ -108,9 +109,12 @@ fn choose_filling(newer: &[Piece], mut older: Vec<Piece>) -> Result<Vec<Piece>, 
     }
     // The term comes first, because the recovery of a shard raises its term, and can lower its Raft index.
     let last_entry = |piece: &Piece| (piece.label.term, piece.label.index);
-    let present = BTreeMap::from_iter(newer.iter().map(|piece| (piece.label.shard, last_entry(piece))));
-    let is_ahead =
-        |piece: &&Piece| present.get(&piece.label.shard).is_some_and(|last| last_entry(piece) > *last);
+    let present = BTreeMap::from_iter(newer.iter().map(|piece| (piece.label.shard, piece)));
+    // The state of a kept replica is meant to replace a later one.
+    let is_ahead = |piece: &&Piece| {
+        let newer = present.get(&piece.label.shard).filter(|it| !it.label.is_of_kept_replica());
+        newer.is_some_and(|newer| last_entry(piece) > last_entry(newer))
+    };
     if let Some(shard) = older.iter().filter(is_ahead).map(|piece| piece.label.shard).min() {
         return refuse(&format!("the older backup is ahead in shard {shard}: exchange the two backups"));
     }

@@ -15,13 +15,13 @@ use crate::Failure;
 use crate::disk::{Checksum, Dir, File, HEADER_BYTES, header, numbered, read_header, replace};
 use crate::limits::limits;
 
-const PART: &str = "state.part";
+pub(super) const PART: &str = "state.part";
 const MAGIC: &[u8; 8] = b"RAFTRSTA";
 const FORMAT: u32 = 1;
 
 /// The size of the header and of the field with the head's length.
-const START_BYTES: u64 = HEADER_BYTES as u64 + 4;
-const CHECKSUM_BYTES: u64 = 4;
+pub(super) const START_BYTES: u64 = HEADER_BYTES as u64 + 4;
+pub(super) const CHECKSUM_BYTES: u64 = 4;
 
 /// The extension that `raftring::SnapshotFolder` gives to the files that it receives.
 const EXTENSION: &str = ".snap.db";
@@ -70,7 +70,7 @@ pub(crate) fn write(
 }
 
 /// A function that gets the offset and the length of each write to a file, and can refuse the write.
-type BeforeWrite<'a> = &'a dyn Fn(u64, u64) -> io::Result<()>;
+pub(super) type BeforeWrite<'a> = &'a dyn Fn(u64, u64) -> io::Result<()>;
 
 pub(crate) fn write_checked(
     dir: &impl Dir,
@@ -78,23 +78,26 @@ pub(crate) fn write_checked(
     before_write: BeforeWrite<'_>,
     save: impl FnOnce(&mut dyn Write) -> io::Result<()>,
 ) -> io::Result<u64> {
-    let mut size = 0;
-    replace(dir, PART, &name(head.index), |file| {
-        let writer = ChecksumWriter {
-            to: FileWriter { file, offset: 0, before_write },
-            checksum: Checksum::default(),
-        };
-        let mut writer = BufWriter::with_capacity(limits().snapshot_buffer_bytes, writer);
-        let head = head.encode_to_vec();
-        writer
-            .write_all(&[&header(MAGIC, FORMAT)[..], &(head.len() as u32).to_le_bytes(), &head].concat())?;
-        save(&mut writer)?;
-        let ChecksumWriter { mut to, checksum } =
-            writer.into_inner().map_err(io::IntoInnerError::into_error)?;
-        size = to.offset + CHECKSUM_BYTES;
-        to.write_all(&checksum.0.finalize().to_le_bytes())
-    })?;
-    Ok(size)
+    replace(dir, PART, &name(head.index), |file| write_at(file, 0, head, before_write, save))
+}
+
+/// Writes the bytes of a snapshot file from this offset on, and returns their number.
+pub(super) fn write_at(
+    file: &impl File,
+    offset: u64,
+    head: &SnapshotHead,
+    before_write: BeforeWrite<'_>,
+    save: impl FnOnce(&mut dyn Write) -> io::Result<()>,
+) -> io::Result<u64> {
+    let writer =
+        ChecksumWriter { to: FileWriter { file, offset, before_write }, checksum: Checksum::default() };
+    let mut writer = BufWriter::with_capacity(limits().snapshot_buffer_bytes, writer);
+    let head = head.encode_to_vec();
+    writer.write_all(&[&header(MAGIC, FORMAT)[..], &(head.len() as u32).to_le_bytes(), &head].concat())?;
+    save(&mut writer)?;
+    let ChecksumWriter { mut to, checksum } = writer.into_inner().map_err(io::IntoInnerError::into_error)?;
+    to.write_all(&checksum.0.finalize().to_le_bytes())?;
+    Ok(to.offset - offset)
 }
 
 pub(crate) enum CopyError {
@@ -132,8 +135,7 @@ pub(crate) fn copy_or_link<D: Dir>(
     mut from: impl Read,
     twin: &D,
 ) -> Result<(), CopyError> {
-    let file = twin.open(&name(index))?;
-    let mut twin_bytes = FileReader { end: file.size()?, file, offset: 0, remaining: Arc::default() };
+    let mut twin_bytes = FileReader::whole(twin.open(&name(index))?)?;
     let mut equal_bytes = 0;
     let (mut own, mut other) = (Vec::new(), Vec::new());
     loop {
@@ -279,13 +281,19 @@ impl<F: File> Write for FileWriter<'_, F> {
     }
 }
 
-struct FileReader<F> {
+pub(super) struct FileReader<F> {
     file: F,
     /// The offset of the next byte to read. Each read advances the offset, up to `end`.
     offset: u64,
     end: u64,
     /// `end - offset`, for other threads.
     remaining: Arc<AtomicU64>,
+}
+
+impl<F: File> FileReader<F> {
+    pub(super) fn whole(file: F) -> io::Result<Self> {
+        Ok(Self { end: file.size()?, file, offset: 0, remaining: Arc::default() })
+    }
 }
 
 impl<F: File> Read for FileReader<F> {

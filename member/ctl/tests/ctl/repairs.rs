@@ -123,3 +123,35 @@ fn a_replica_that_panics_at_each_start_is_declared_lost_while_its_member_runs() 
         assert_right_state_serves(&site, &members, b"poison");
     }
 }
+
+/// Method: member 0 is down at the choice, so it may get the snapshot before it learns that its replica differs.
+#[test]
+#[ignore = "long"]
+fn no_snapshot_replaces_a_replica_that_differs_and_its_state_is_restored() {
+    let site = Site::new();
+    let layout = Layout::everywhere(1);
+    let start =
+        |prefix, members| start_with(&site, prefix, members, layout, |_, config| config.log_bytes = 1 << 20);
+    let mut members = start("data", 0..3);
+    members[0].write(0, "a");
+    drop(members.remove(0));
+    until_done(&site, &format!("--endpoints {0} choose-replica {0} 0", site.url(1)));
+    for _ in 0..32 {
+        wait_for("a write", || members[0].shards.all().next()?.submit(vec![b'b'; 128 << 10]).wait().ok());
+    }
+    for member in &members {
+        wait_for("a snapshot", || member.shards.all().next()?.local()?.backup().wait().ok());
+    }
+    members.extend(start_with(&site, "data", 0..1, layout, |_, config| *config = site.config(0, 3)));
+    status_when(&site, |status| advises(status, "no snapshot may replace it"));
+
+    until_done(&site, &format!("rebuild-replica {} 0 --from {}", site.url(0), site.url(1)));
+    let state = wait_for("the state is saved", || {
+        let directories = fs::read_dir(site.path("data0")).ok()?.flatten();
+        directories.map(|it| it.path().join("state.backup")).find(|it| it.exists())
+    });
+    drop(members);
+    let name = site.config(0, 1).name;
+    site.expect(0, &format!("restore --name {name} {} new0 {}", state.display(), site.url(0)));
+    assert_eq!(start("new", 0..1)[0].states(), [b"a"]);
+}

@@ -209,6 +209,7 @@ fn describe_shards(health: &ShardHealth) -> Shards {
         stores_verdicts: true,
         set_aside: if is_spread { Vec::new() } else { health.set_aside.clone() },
         kept: health.kept.clone(),
+        unsaved: Some(health.unsaved.clone()),
         spread: is_spread.then(|| describe_spread(health)),
     }
 }

@@ -104,6 +104,9 @@ pub struct Shards {
     /// The name and the bytes of each directory of a former replica, also of those that are set aside. Release 0.6.0 sends none.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub kept: Vec<(String, u64)>,
+    /// Like [`ShardHealth::unsaved`](crate::ShardHealth::unsaved). Release 0.7.0 saves no kept replica, and sends `None`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unsaved: Option<Vec<String>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub spread: Option<Spread>,
 }

@@ -48,6 +48,15 @@ impl<S: StateMachine> Node<S> {
             || self.state.progress.checks.difference_of(ReplicaId(id)).is_some()
     }
 
+    /// Stops a replica that differs before it installs a snapshot. A rebuild then keeps its state, which may be the only right one.
+    pub(super) fn check_state_may_be_replaced(&self, is_named_different: bool) -> Result<(), Failure> {
+        let differs = is_named_different || self.state.progress.checks.difference().is_some();
+        if differs && self.state.applied.index > 0 && Rule::DifferentStateIsNotReplaced.holds() {
+            return Err(Failure::DifferentAndBehind);
+        }
+        Ok(())
+    }
+
     /// A received snapshot is about to replace the log, whose new manifest gets the mark. The initial members get their first
     /// snapshot before any write, so they are no copies.
     pub(super) fn mark_copy(&mut self) {

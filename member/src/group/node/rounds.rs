@@ -76,6 +76,10 @@ impl<S: StateMachine> raft_rs::Member for Node<S> {
                 }
                 self.step_raft(message)
             }
+            MessageType::MsgPreVote => {
+                self.last_pre_vote = Some(Box::new(message.clone()));
+                self.step_raft(message)
+            }
             _ => self.step_raft(message),
         }
     }
@@ -201,11 +205,13 @@ impl<S: StateMachine> Node<S> {
         }
         let is_valid = message.snapshot.as_deref().is_some_and(validate::has_valid_membership);
         let sender = message.from();
+        let is_named_different = message.reject();
         let is_wanted = !self.snapshots.is_restoring() && !self.is_known_to_differ(sender);
         if is_valid && is_wanted && self.has_received_file(index)? {
             let former = self.accepted_snapshot();
             self.step_raft(message)?;
             if self.accepted_snapshot() != former {
+                self.check_state_may_be_replaced(is_named_different)?;
                 self.snapshot_sender = ReplicaId(sender);
             }
         }
@@ -241,6 +247,8 @@ impl<S: StateMachine> Node<S> {
                 health.is_behind |= health.is_stopping && !self.state.leader_says(NAMES_SUCCESSORS);
                 health.write(message);
             }
+            // Raft does not use this field here. The receiver may have been down at the verdict, and not have the table yet.
+            eraftpb::MessageType::MsgSnapshot => message.reject = self.is_known_to_differ(message.to),
             eraftpb::MessageType::MsgReadIndex if message.from == self.state.id() => {
                 state_term(message, self.state.raft.raft.term);
             }

@@ -59,7 +59,7 @@ pub struct ShardHealth {
     /// True if this member's disk is too full for its replicas to accept writes.
     pub is_disk_full: bool,
     /// The number of replicas that each shard should have with [`Layout::spread`](crate::Layout::spread). With
-    /// [`Layout::everywhere`](crate::Layout::everywhere) it is 0, and the fields after `local` are empty, apart from `set_aside` and `kept`.
+    /// [`Layout::everywhere`](crate::Layout::everywhere) it is 0, and the fields after `local` are empty, apart from those of kept replicas.
     pub replicas: u8,
     /// The shards of which this member has a replica that votes.
     pub local: Vec<u16>,
@@ -83,9 +83,13 @@ pub struct ShardHealth {
     pub set_aside: Vec<String>,
     /// The name and the bytes of each directory of a former replica that this member keeps, including those in `set_aside`. No
     /// member deletes a replica that was rebuilt, or that its shard had at a verdict, a [choice](crate::Shard::choose) or a
-    /// recovery. Its rows in a [shared database](crate::SharedDatabase) are not counted, and stay as long as the directory.
+    /// recovery. The member saves its state there as `state.backup`, which [`fill_backup`](crate::fill_backup) takes.
     #[cfg_attr(feature = "serde", serde(skip_serializing_if = "Vec::is_empty"))]
     pub kept: Vec<(String, u64)>,
+    /// One file in the data directory for each kept replica whose state is not saved yet, such as `unsaved-shard-7-2`. The file
+    /// keeps the replica's rows in a [shared database](crate::SharedDatabase), which `kept` does not count.
+    #[cfg_attr(feature = "serde", serde(skip_serializing_if = "Vec::is_empty"))]
+    pub unsaved: Vec<String>,
     /// The URL and the last known zone of each member that has a zone, sorted.
     pub zones: Vec<(String, String)>,
     /// The shards and the root group would keep their majorities if any one zone failed now. If this is false because of where

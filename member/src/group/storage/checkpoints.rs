@@ -166,7 +166,8 @@ impl Checkpoints {
         let Position { index, term, bytes, .. } = state.applied;
         self.pending = Some(Mark { applied_bytes: bytes, written: written(), time: state.now.elapsed });
         let snapshot = SnapshotMeta { index, term, membership: Membership::clone(&state.membership) };
-        Some(CheckpointRequest { snapshot, file, may_copy: !self.has_unfrozen_copy, reserve: self.reserve() })
+        let may_copy = !self.has_unfrozen_copy;
+        Some(CheckpointRequest { snapshot, file, may_copy, reserve: self.reserve(), kept_replica: None })
     }
 
     /// The kind of checkpoint that is due, if any. `is_wanted` is true if raft-rs has asked for a snapshot and got none.

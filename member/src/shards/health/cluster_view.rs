@@ -94,15 +94,12 @@ impl ClusterView {
 
     pub(crate) fn new(context: &Context<'_>, findings: &Findings<'_>) -> Self {
         let Context { config, table, root, registry, reports, now, .. } = *context;
+        let kept = registry.kept();
         let mut health = ShardHealth {
             is_disk_full: registry.disk().is_full(),
-            set_aside: registry
-                .kept()
-                .into_iter()
-                .map(|(name, _)| name)
-                .filter(|it| is_set_aside(it))
-                .collect(),
-            kept: registry.kept(),
+            set_aside: kept.directories.iter().map(|it| it.0.clone()).filter(|it| is_set_aside(it)).collect(),
+            kept: kept.directories,
+            unsaved: kept.unsaved,
             ..blank_health(config)
         };
         let mut cluster_view = Self {

@@ -36,6 +36,8 @@ pub(crate) struct Files<D: Dir> {
     pub(crate) logs: ShardLogs<D>,
     pub(crate) replicas: Vec<UnopenedReplica<D>>,
     pub(crate) holdings: Holdings,
+    /// What the start does with the directories that it has not expected, for the log.
+    pub(crate) surprises: Vec<String>,
 }
 
 /// What the coordinator must know about the data directory.
@@ -176,5 +178,5 @@ pub(crate) fn open<D: Dir>(dir: &D, log_bytes: u64, member: Option<MemberId>) ->
     };
     replica_keys::adopt(dir, &mut listed)?;
     let logs = ShardLogs::new(dir, log_bytes, &journal, listed, logs, damaged_logs, part)?;
-    Ok(Files { journal, logs, replicas, holdings })
+    Ok(Files { surprises: logs.review_unlisted_replicas()?, journal, logs, replicas, holdings })
 }

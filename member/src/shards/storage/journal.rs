@@ -102,6 +102,9 @@ pub(crate) struct Replicas {
     pub(crate) deleted: BTreeMap<u32, u64>,
     #[prost(message, repeated, tag = "4")]
     pub(crate) adopted: Vec<AdoptedKey>,
+    /// The directories whose deletion has begun. A start deletes no other directory of a former replica.
+    #[prost(string, repeated, tag = "5")]
+    pub(crate) deleting: Vec<String>,
 }
 
 /// The [key](super::replica_keys) that release 0.5.0 has given to a replica.

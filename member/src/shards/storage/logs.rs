@@ -36,7 +36,7 @@ use super::names::{STATE, directory_name, inside, replica_of};
 use super::own_log::{OwnLog, ReplayedRecords, UnopenedReplica};
 use super::part::Part;
 use super::replica_keys::PublishedKeys;
-use super::set_aside;
+use super::set_aside::{self, KeptReplicas};
 use crate::Failure;
 use crate::disk::Dir;
 use crate::rules::Rule;
@@ -97,6 +97,8 @@ pub(crate) struct ShardLogs<D: Dir> {
     keys: PublishedKeys,
     /// The directories of deleted replicas that have not been removed or renamed yet.
     stale_directories: Vec<String>,
+    /// The `stale_directories` that are not kept.
+    deleting: Vec<String>,
     /// True if the registry's list of the replicas that are kept may be out of date.
     must_list_kept: bool,
     /// The restored part of a backup, until its replicas have been created.
@@ -115,13 +117,13 @@ pub(crate) struct ShardLogs<D: Dir> {
 }
 
 impl<D: Dir> ShardLogs<D> {
-    /// Takes over after the replay, when the own logs have all records of the journal. Removes the directories whose
-    /// creation a crash has interrupted. The first tick removes those whose deletion it has interrupted.
+    /// Takes over after the replay, when the own logs have all records of the journal. The first tick finishes the deletions
+    /// that a crash has interrupted, and keeps any other directory of a former replica.
     pub(super) fn new(
         dir: &D,
         log_bytes: u64,
         journal: &Journal<D>,
-        Replicas { member, deleted, adopted, .. }: Replicas,
+        Replicas { member, deleted, adopted, deleting, .. }: Replicas,
         logs: BTreeMap<u16, OwnLog<D>>,
         damaged: BTreeMap<u16, DamagedLog<D>>,
         part: Option<Part>,
@@ -131,6 +133,14 @@ impl<D: Dir> ShardLogs<D> {
         };
         let mut stale_directories = dir.names()?;
         stale_directories.retain(|name| replica_of(name).is_some_and(is_deleted));
+        // An earlier release has kept such a replica, or an operator has put it back.
+        for name in dir.names()?.iter().filter(|name| !deleting.contains(name)) {
+            if let Some((shard, id)) = set_aside::replica_in(name).filter(|replica| is_deleted(*replica))
+                && set_aside::is_incomplete(dir, shard, id).unwrap_or(true)
+            {
+                set_aside::mark_unsaved(dir, shard, id)?;
+            }
+        }
         let last_commit = journal.last_commit();
         let mut shard_logs = Self {
             dir: dir.clone(),
@@ -143,6 +153,7 @@ impl<D: Dir> ShardLogs<D> {
             adopted,
             keys: PublishedKeys::default(),
             stale_directories,
+            deleting,
             must_list_kept: true,
             part,
             last_commit,
@@ -152,29 +163,30 @@ impl<D: Dir> ShardLogs<D> {
             next_file_check: 0,
             reserved_bytes: 0,
         };
-        shard_logs.remove_unlisted_replicas()?;
         shard_logs.write_manifest()?;
         shard_logs.remove_unfiled_records()?;
         Ok(shard_logs)
     }
 
     /// Removes the replicas whose creation a crash has interrupted. They have never run, and the table may have
-    /// dropped them since.
-    fn remove_unlisted_replicas(&self) -> io::Result<()> {
+    /// dropped them since. Returns what happens to each directory that no manifest lists.
+    pub(super) fn review_unlisted_replicas(&self) -> io::Result<Vec<String>> {
+        let mut outcomes = Vec::new();
         for name in self.dir.names()? {
             let Some((shard, id)) = replica_of(&name) else { continue };
             if self.has_replica(shard, id) || self.part.as_ref().is_some_and(|part| part.has(shard, id)) {
                 continue;
             }
             let replica = self.dir.child(&name);
-            if !replica.has(STATE)?
-                && !set_aside::is_kept(&replica)?
-                && Rule::UnlistedReplicaIsRemoved.holds()
-            {
+            let has_run = replica.has(STATE)? || !snapshot_file::indexes(&replica)?.is_empty();
+            if !has_run && !self.stale_directories.contains(&name) && Rule::UnlistedReplicaIsRemoved.holds() {
                 self.dir.remove_child(&name)?;
+                outcomes.push(format!("{name} is deleted, because it has never run"));
+            } else if !self.deleting.contains(&name) {
+                outcomes.push(format!("{name} is kept, and does not run"));
             }
         }
-        Ok(())
+        Ok(outcomes)
     }
 
     fn has_replica(&self, shard: u16, id: ReplicaId) -> bool {
@@ -233,8 +245,9 @@ impl<D: Dir> ShardLogs<D> {
     /// Gives up a closed replica. This is the only way to the deletion of its files and rows, so the rule for keeping them is here.
     pub(crate) fn delete(&mut self, shard: u16, table: &Table, notify: Notify<'_>) -> Result<(), Failure> {
         let replica = self.replica_of(shard).expect("only a replica that was created is closed");
-        if let Some(row) = table.row(shard).filter(|row| row.must_keep(replica)) {
-            self.keep(shard, row.retiring_recovery(replica))?;
+        match table.row(shard).filter(|row| row.must_keep(replica)) {
+            Some(row) => self.keep(shard, row.retiring_recovery(replica))?,
+            None => self.deleting.push(directory_name(shard, replica)),
         }
         self.release(&[shard])?;
         notify(shard, LogReport::Deleted);
@@ -261,6 +274,7 @@ impl<D: Dir> ShardLogs<D> {
     /// Flushes the backlog of a replica whose directory is to be kept. Returns false if there is no directory.
     fn complete_directory(&mut self, shard: u16) -> Result<bool, Failure> {
         let replica = self.replica_of(shard).expect("only a replica that was created is kept");
+        set_aside::mark_unsaved(&self.dir, shard, replica)?;
         let has_directory = self.dir.has(&directory_name(shard, replica))?;
         if let Some(log) = self.logs.get_mut(&shard).filter(|_| has_directory) {
             log.flush()?;
@@ -269,7 +283,7 @@ impl<D: Dir> ShardLogs<D> {
     }
 
     /// Marks the directory of a replica that may have the only copy of a write. A missing directory is created: it takes the
-    /// journal's records for the replica, keeps its rows, and protects the real directory if that is put back.
+    /// journal's records for the replica.
     fn mark_set_aside(&self, shard: u16, recovery: Option<&RecoveryRecord>) -> Result<(), Failure> {
         let replica = self.replica_of(shard).expect("only a replica that was created is kept");
         let name = directory_name(shard, replica);
@@ -318,19 +332,24 @@ impl<D: Dir> ShardLogs<D> {
     /// A removal fails while a snapshot is still being received into the directory. The next tick retries it.
     fn remove_stale_directories(&mut self) {
         for name in mem::take(&mut self.stale_directories) {
+            self.must_list_kept = true;
             if self.remove_directory(&name).is_err() && self.dir.has(&name).unwrap_or(true) {
                 self.stale_directories.push(name);
             }
         }
+        self.deleting.retain(|name| self.stale_directories.contains(name));
     }
 
-    /// Removes the directory of a deleted replica, or renames it if it is marked to be kept.
-    fn remove_directory(&mut self, name: &str) -> io::Result<()> {
-        set_aside::mark_if_returned(&self.dir, name)?;
-        let Some(kept_name) = set_aside::kept_name(&self.dir.child(name), name)? else {
-            return self.dir.remove_child(name);
+    /// Removes the directory of a deleted replica, or renames it if it is kept.
+    fn remove_directory(&self, name: &str) -> io::Result<()> {
+        let replica = self.dir.child(name);
+        if !self.deleting.iter().any(|it| it == name) && !set_aside::is_kept(&replica)? {
+            set_aside::mark_replaced(&replica)?;
+        }
+        let Some(kept_name) = set_aside::kept_name(&replica, name)? else {
+            self.dir.remove_child(name)?;
+            return self.dir.sync();
         };
-        self.must_list_kept = true;
         self.dir.rename(name, &kept_name)?;
         self.dir.sync()
     }
@@ -338,9 +357,9 @@ impl<D: Dir> ShardLogs<D> {
     /// Publishes the replicas that are kept. This is repeated while there are any, because an operator may delete them at any time.
     fn list_kept(&mut self, registry: &ReplicaRegistry) {
         if self.must_list_kept
-            && let Ok(kept) = set_aside::list_kept(&self.dir, &registry.kept())
+            && let Ok(kept) = set_aside::list_kept(&self.dir, registry.kept())
         {
-            self.must_list_kept = !kept.is_empty();
+            self.must_list_kept = kept != KeptReplicas::default();
             registry.publish_kept(kept);
         }
     }
@@ -531,6 +550,7 @@ impl<D: Dir> ShardLogs<D> {
             marks,
             deleted: self.deleted.clone(),
             adopted: self.adopted.clone(),
+            deleting: self.deleting.clone(),
         };
         let keep_nothing = Keep { from: u64::MAX, bytes_min: 0, bytes_max: 0 };
         let base = JournalBase { index, replicas: replicas.clone() };

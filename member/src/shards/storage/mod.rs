@@ -20,6 +20,7 @@ pub(crate) mod disk_space;
 pub(crate) mod disk_tasks;
 pub(crate) mod files;
 pub(crate) mod journal;
+pub(crate) mod kept_state;
 pub(crate) mod listing;
 pub(crate) mod logs;
 pub(crate) mod names;

@@ -68,16 +68,17 @@ impl ReplicaKeys {
         self.member != MemberId(0) && self.owner(key).is_none()
     }
 
-    /// True if the rows of this key may be deleted. A released replica keeps them while the data directory has its directory,
-    /// because an operator may still read it.
+    /// True if the rows of this key may be deleted. A released replica keeps them until its state is saved, or the
+    /// operator has deleted both its directory and the file beside it.
     pub(crate) fn is_garbage(&self, key: ReplicaKey, data: &impl Dir) -> io::Result<bool> {
         let Some((shard, replica)) = self.owner(key) else { return Ok(false) };
         mutant!(OnlyReleasedRowsAreDeleted, {
-            return Ok(!set_aside::has_directory(data, shard, replica)?);
+            return Ok(set_aside::find_directory(data, shard, replica)?.is_none());
         });
         let is_released = self.deleted.get(&shard.into()).is_some_and(|last| replica <= ReplicaId(*last));
-        Ok(is_released
-            && !(Rule::KeptReplicaKeepsRows.holds() && set_aside::has_directory(data, shard, replica)?))
+        let is_unsaved = set_aside::is_incomplete(data, shard, replica)?
+            || data.has(&set_aside::unsaved_name(shard, replica))?;
+        Ok(is_released && !(is_unsaved && Rule::KeptReplicaKeepsRows.holds()))
     }
 }
 

@@ -1,26 +1,21 @@
-//! Keeps the directory of a former replica that may have the only copy of a write or the only right state, and reads it for the
-//! operator.
+//! Keeps the directory of a former replica that may have the only copy of a write or the only right state.
 //!
-//! The replica's backlog is flushed first, so that the directory is complete without the journal. Then the directory gets a
-//! marker file, and the journal's manifest lists the replica as deleted. Last the directory is renamed; after a crash the next
-//! start does that. No member touches the directory again.
+//! The replica's backlog is flushed first, so that the directory needs no journal. Then the directory gets a marker file, and the
+//! journal's manifest lists the replica as deleted. Then the directory is renamed; after a crash the next start does that. Last its
+//! [state is saved](super::kept_state) there. Until then a file beside the directory keeps its rows in a shared database.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::ops::ControlFlow;
 
 use super::names::{directory_name, replica_of};
-use crate::apply::applier::Applier;
-use crate::apply::clients::Clients;
-use crate::apply::progress::Position;
-use crate::apply::work::Work;
-use crate::config::LOG_BYTES;
+use crate::Failure;
 use crate::disk::{Dir, File as _};
 use crate::shards::table::RecoveryRecord;
-use crate::snapshot::base::MemberBase;
-use crate::wal::scan::scan;
+use crate::snapshot::kept_backup;
 use crate::wire::ids::ReplicaId;
-use crate::{Failure, StateMachine};
+
+/// The prefix of the empty file in the data directory that stands for a kept replica whose state is not saved.
+const UNSAVED_PREFIX: &str = "unsaved-";
 
 /// The name of the file that marks the directory of a replica that was set aside.
 const SET_ASIDE_MARKER: &str = "set-aside";
@@ -59,15 +54,24 @@ pub(super) fn mark_replaced(replica: &impl Dir) -> io::Result<()> {
     replica.sync()
 }
 
-/// Keeps the directory `name` of a deleted replica if that was set aside while the directory was missing. The name with `PREFIX` is
-/// taken then, so it gets that of a replaced replica.
-pub(super) fn mark_if_returned(data: &impl Dir, name: &str) -> io::Result<()> {
-    let replica = data.child(name);
-    if data.has(&format!("{PREFIX}{name}"))? && !is_kept(&replica)? {
-        mark_replaced(&replica)
-    } else {
-        Ok(())
-    }
+pub(crate) fn unsaved_name(shard: u16, replica: ReplicaId) -> String {
+    format!("{UNSAVED_PREFIX}{}", directory_name(shard, replica))
+}
+
+pub(super) fn mark_unsaved(data: &impl Dir, shard: u16, replica: ReplicaId) -> io::Result<()> {
+    data.create(&unsaved_name(shard, replica))?.sync()?;
+    data.sync()
+}
+
+/// The kept replicas whose state is not saved, in the order of their shards.
+pub(crate) fn list_unsaved(data: &impl Dir) -> io::Result<BTreeSet<(u16, ReplicaId)>> {
+    Ok(data.names()?.iter().filter_map(|name| replica_of(name.strip_prefix(UNSAVED_PREFIX)?)).collect())
+}
+
+/// True if the directory of this replica is here, and has no saved state.
+pub(super) fn is_incomplete(data: &impl Dir, shard: u16, replica: ReplicaId) -> io::Result<bool> {
+    let Some(name) = find_directory(data, shard, replica)? else { return Ok(false) };
+    Ok(!data.child(&name).has(kept_backup::NAME)?)
 }
 
 /// The final name of a marked directory whose present name is `name`.
@@ -89,14 +93,14 @@ pub(crate) fn replica_in(name: &str) -> Option<(u16, ReplicaId)> {
     PREFIXES.iter().find_map(|prefix| name.strip_prefix(prefix).and_then(replica_of))
 }
 
-/// True if the data directory has the directory of this replica, under any of its names.
-pub(super) fn has_directory(data: &impl Dir, shard: u16, replica: ReplicaId) -> io::Result<bool> {
-    for prefix in PREFIXES {
-        if data.has(&format!("{prefix}{}", directory_name(shard, replica)))? {
-            return Ok(true);
+/// The present name of this replica's directory.
+pub(crate) fn find_directory(data: &impl Dir, shard: u16, replica: ReplicaId) -> io::Result<Option<String>> {
+    for name in PREFIXES.map(|prefix| format!("{prefix}{}", directory_name(shard, replica))) {
+        if data.has(&name)? {
+            return Ok(Some(name));
         }
     }
-    Ok(false)
+    Ok(None)
 }
 
 pub(crate) fn is_set_aside(name: &str) -> bool {
@@ -104,7 +108,7 @@ pub(crate) fn is_set_aside(name: &str) -> bool {
 }
 
 /// The names of the replicas that are kept in a data directory, in the order of their shards.
-fn kept_names(data: &impl Dir) -> io::Result<Vec<String>> {
+pub(crate) fn kept_names(data: &impl Dir) -> io::Result<Vec<String>> {
     let mut names = data.names()?;
     names.retain(|name| replica_in(name).is_some() && replica_of(name).is_none());
     names.sort_by_key(|name| replica_in(name));
@@ -116,48 +120,26 @@ pub(crate) fn list(data: &impl Dir) -> io::Result<Vec<String>> {
     Ok(kept_names(data)?.into_iter().filter(|name| is_set_aside(name)).collect())
 }
 
-/// The name and the size of each directory that is kept. Those in `known` do not change, and so are not measured again.
-pub(super) fn list_kept(data: &impl Dir, known: &[(String, u64)]) -> io::Result<Vec<(String, u64)>> {
-    let known = BTreeMap::from_iter(known.iter().map(|(name, bytes)| (name, *bytes)));
+/// The fields `kept` and `unsaved` of [`ShardHealth`](crate::ShardHealth).
+#[derive(Clone, Default, PartialEq)]
+pub(crate) struct KeptReplicas {
+    pub(crate) directories: Vec<(String, u64)>,
+    pub(crate) unsaved: Vec<String>,
+}
+
+/// A directory changes only while its state is saved, so the sizes in `former` hold until that has ended.
+pub(super) fn list_kept(data: &impl Dir, former: KeptReplicas) -> io::Result<KeptReplicas> {
+    let unsaved = Vec::from_iter(list_unsaved(data)?.into_iter().map(|(shard, id)| unsaved_name(shard, id)));
+    let known = BTreeMap::from_iter(if unsaved == former.unsaved { former.directories } else { Vec::new() });
     let with_size = |name: String| {
         let bytes = known.get(&name).copied().unwrap_or_else(|| data.child(&name).total_bytes());
         (name, bytes)
     };
-    Ok(kept_names(data)?.into_iter().map(with_size).collect())
+    Ok(KeptReplicas { directories: kept_names(data)?.into_iter().map(with_size).collect(), unsaved })
 }
 
 pub(crate) fn not_set_aside() -> Failure {
     Failure::Layout(format!(
         "this is no replica that was set aside: give a directory whose name begins with {PREFIX}"
     ))
-}
-
-/// Restores the last snapshot of a replica that was set aside, and applies all later entries, also those not
-/// known to be committed.
-pub(crate) fn read_state<S: StateMachine>(
-    dir: &impl Dir,
-    open: impl FnOnce() -> Result<S, Failure>,
-) -> Result<S, Failure> {
-    if !is_kept(dir)? {
-        return Err(not_set_aside());
-    }
-    let log = scan::<MemberBase>(dir, LOG_BYTES)?.ok_or(Failure::NoData)?;
-    let MemberBase { identity, checkpoint } = log.manifest.base.clone();
-    let mut position = Position::of(&checkpoint, 0);
-    let mut membership = checkpoint.snapshot.membership.clone();
-    let mut applier = Applier::new(open()?, 0, u16::MAX, slog::Logger::root(slog::Discard, slog::o!()));
-    applier.clients = Clients::of_shard(identity.shards as usize);
-
-    // The applier is passed by value, so it waits in an option between two entries.
-    let mut applier = Some(applier.restore(dir, checkpoint)?);
-    let entries = position.index + 1..log.entries.last() + 1;
-    log.into_reader(dir)(entries, &mut |entry| {
-        let command = membership.replay(entry)?;
-        position.advance(entry, command.as_ref());
-        let write = command.map(|command| Work::Apply(position, command, Vec::new()));
-        let work = write.into_iter().chain([Work::Advance(position)]);
-        applier = applier.take().map(|applier| applier.run(work, dir, drop)).transpose()?;
-        Ok(ControlFlow::Continue(()))
-    })?;
-    Ok(applier.expect("only an error drops the applier").state)
 }

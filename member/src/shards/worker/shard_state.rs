@@ -181,7 +181,7 @@ impl<S: Sharded> ShardState<S> {
             _ if matches!(self.phase, Phase::Closed) => return Ok(()),
             Failure::Panicked(text) => (format!("its state machine has panicked: {text}"), None),
             Failure::Restore(_) => (failure.reason(), None),
-            Failure::Open(_) | Failure::Damaged(_) | Failure::StateAhead(_)
+            Failure::Open(_) | Failure::Damaged(_) | Failure::StateAhead(_) | Failure::DifferentAndBehind
                 if Rule::ReplicaFailsAlone.holds() =>
             {
                 (failure.reason(), Some(failure))

@@ -15,7 +15,7 @@ pub(super) use self::resting::rest;
 use self::scales::{Lateness, between};
 use super::Broken;
 use super::cluster::Cluster;
-use super::counts::Counts;
+use super::counts::{Counts, Exception};
 use super::history::check;
 use super::stopwatch::Figures;
 use super::tcp::Tcp;
@@ -180,22 +180,13 @@ pub(super) fn twins<C: Subject>(build: Build<C>, seed: u64, counts: &mut Counts)
     check(late.failed <= dead.failed, describe)?;
     if late.p99 > 2 * dead.p99 + P99_MARGIN {
         let exception = exception(&ways, late, dead, sync_time).ok_or_else(describe)?;
+        counts.except(exception);
         println!("seed {seed} is {exception:?}: {}", describe());
     }
     Ok(())
 }
 
-/// The regions of the scales in which no measure can keep the bound on the p99. No write may fail there either.
-#[derive(Debug)]
-enum Exception {
-    /// A leader does not yield below twice the others' delay and a margin, because healthy machines differ by that much. A write
-    /// at a follower meets the leader's delay up to four times.
-    Slight,
-    /// Stalls that fill a hundredth of the time raise the p99. But a leader cannot yield for each single stall, and it may have
-    /// seen only a few of them when the grace ends.
-    RareStalls,
-}
-
+/// In these regions of the scales no measure can keep the bound on the p99. No write may fail there either.
 fn exception(ways: &[Lateness], late: Figures, dead: Figures, sync_time: u64) -> Option<Exception> {
     if ways.iter().any(|way| way.stalls_rarely()) {
         Some(Exception::RareStalls)

@@ -7,7 +7,7 @@ use super::scales::{between, byte_nanos};
 use super::{Build, Subject, in_regions};
 use crate::Problem;
 use crate::sim::Broken;
-use crate::sim::counts::Counts;
+use crate::sim::counts::{Counts, Exception};
 use crate::sim::history::check;
 use crate::sim::tcp::Line;
 use crate::sim::world::{MS, SECOND, World, draws};
@@ -20,21 +20,11 @@ const JOINING: u64 = 60 * SECOND;
 /// Even with an [`Exception`], a leadership leaves each member at most twice, because that member's suspicions grow longer.
 const EXCEPTED_MOVES_MAX: usize = 2;
 
-/// The regions of the scales in which healthy members measure waits that differ as much as with a fault.
-#[derive(Clone, Copy, Debug)]
-enum Exception {
-    /// A member that is late only while it leads may have a narrow uplink, or too much load. It cannot tell, so it tries again.
-    OverloadedUplinks,
-    /// A spread member whose shards get few writes does not learn that its own state machine is as slow as the others.
-    /// That shows as soon as two writes in a row take longer than the margin.
-    UnevenSlowApplies,
-}
-
 impl Exception {
     const fn allows(self, problem: &Problem) -> bool {
         match self {
             Self::OverloadedUplinks => !matches!(problem, Problem::WrongClock(_)),
-            Self::UnevenSlowApplies => matches!(problem, Problem::SlowMember(_)),
+            _ => matches!(problem, Problem::SlowMember(_)),
         }
     }
 }
@@ -154,6 +144,7 @@ fn check_rest<C: Subject>(
     }
     let outcome = format!("{moves} moves from a member, the leaders {leaders:?}, and the problems {named:?}");
     let exception = exception.ok_or_else(|| outcome.clone())?;
+    world.counts.except(exception);
     println!("seed {} is {exception:?}: {outcome}", world.seed);
     check(moves <= EXCEPTED_MOVES_MAX && named.iter().all(|problem| exception.allows(problem)), || outcome)
 }

@@ -8,7 +8,7 @@ use crate::sim::Broken;
 use crate::sim::faults::End;
 use crate::sim::history::check;
 use crate::sim::world::{FOR_EVER, MS, SECOND};
-use crate::{Cure, Error, Pending, Problem};
+use crate::{Cure, Error, Pending, Problem, Refusal};
 
 /// Advice that leads in a circle uses these up.
 const ROUNDS_MAX: usize = 150;
@@ -139,7 +139,11 @@ impl World<'_> {
                     let chosen = self.draw(&right);
                     let url = self.url(chosen);
                     let call = self.call_at(caller, |calls| calls.choose(0, url));
-                    return self.error_of(call);
+                    let error = self.error_of(call)?;
+                    if matches!(error, Some(Error::Refused(Refusal::ReplicaIsBehind(_)))) {
+                        self.note_right_replica_is_behind();
+                    }
+                    return Ok(error);
                 }
             }
             Cure::FixProgram | Cure::FixRestore | Cure::RestartFailedShards => {

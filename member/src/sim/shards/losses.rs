@@ -8,6 +8,7 @@ use super::run::URLS;
 use super::state::ShardList;
 use crate::disk::Dir as _;
 use crate::shards::control::evidence::OperatorProbe;
+use crate::shards::storage::kept_state;
 use crate::shards::storage::names::replica_of;
 use crate::shards::storage::set_aside;
 use crate::shards::table::Table;
@@ -365,7 +366,7 @@ impl World<'_> {
                 .get(&(shard, replica.0))
                 .map(|state| state.after_crash())
                 .unwrap_or_default();
-            let state = set_aside::read_state(&machine.dir.child(&name), || Ok(ShardList(files, 0)));
+            let state = kept_state::read(&machine.dir.child(&name), || Ok(ShardList(files, 0)));
             let ShardList(list, _) = state.map_err(|failure| format!("{name}: {failure}"))?;
             ids.extend(list.writes.iter().map(|[id, ..]| *id));
             self.counts.set_aside += 1;

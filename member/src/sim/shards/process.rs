@@ -258,7 +258,7 @@ impl World<'_> {
         let id = identity.id;
         let now = self.machines[at].clocks(self.now);
         let process = self.machines[at].app.process.as_mut().expect("the process runs");
-        let Files { journal, logs, replicas, holdings } =
+        let Files { journal, logs, replicas, holdings, .. } =
             process.opening.take().expect("a process starts once").into_files();
         let router = &process.router;
         let registry = router.registry();

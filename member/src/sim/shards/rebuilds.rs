@@ -81,7 +81,10 @@ impl World<'_> {
             };
             let is_explained =
                 failure.cause.contains(List::FAILURE) || self.cluster.damaged.contains(&(at, shard, id.0));
-            check(is_explained, || format!("shard {shard} fails: {}", failure.cause))?;
+            let differs = info.view().is_some_and(|view| view.progress.checks.difference().is_some())
+                || self.cluster.root.table().row(shard).is_some_and(|row| row.judged_at > 0);
+            let is_spared = differs && failure.cause == crate::Failure::DifferentAndBehind.reason();
+            check(is_explained || is_spared, || format!("shard {shard} fails: {}", failure.cause))?;
         }
         Ok(())
     }

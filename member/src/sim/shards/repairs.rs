@@ -11,6 +11,7 @@ use crate::rules::Rule;
 use crate::sim::Broken;
 use crate::sim::counts::Counts;
 use crate::sim::faults::{End, Fault, Strike};
+use crate::sim::history::check;
 use crate::sim::sweeps::{assert_each_seed_passes, assert_rules_are_noticed, without_panic};
 use crate::sim::world::{FOR_EVER, MS, SECOND, pick};
 
@@ -70,7 +71,8 @@ fn run(seed: u64, counts: &mut Counts) -> Result<(), Broken> {
         let delay = world.random(2 * SECOND);
         world.run_for(delay)?;
         world.strike_twice()?;
-        world.follow_cures()
+        world.follow_cures()?;
+        check(!world.cluster.verdicts.has_erred, || "the right replica cannot be chosen".into())
     })
 }
 

@@ -351,6 +351,9 @@ impl World<'_> {
         let router = Arc::clone(self.router(at));
         if mem::take(&mut self.member(at).is_log_tick_due) {
             tick_logs(logs, &router)?;
+            if !router.registry().kept().unsaved.is_empty() && self.random(20) == 0 {
+                self.save_kept_replicas(at)?;
+            }
         }
         while let Some(task) = self.member(at).log_tasks.pop_front() {
             let is_commit = matches!(task, LogTask::Commit(_));

@@ -6,6 +6,7 @@
 
 use super::World;
 use super::losses::{Death, Permit};
+use super::rows::MOVED;
 use super::run::Shape;
 use super::state::ShardList;
 use crate::apply::checks::Verdict;
@@ -15,9 +16,10 @@ use crate::limits::Limits;
 use crate::rules::Rule;
 use crate::shards::control::edits::Edit;
 use crate::shards::control::verdicts::Judgment;
-use crate::shards::storage::set_aside::{self, replica_in};
+use crate::shards::storage::kept_state;
+use crate::shards::storage::set_aside::replica_in;
 use crate::sim::Broken;
-use crate::sim::counts::Counts;
+use crate::sim::counts::{Counts, Exception};
 use crate::sim::faults::End;
 use crate::sim::history::check;
 use crate::sim::sweeps::{assert_each_seed_passes, assert_rules_are_noticed, without_panic};
@@ -29,6 +31,9 @@ const STAGE_WAIT_MAX: u64 = 10 * SECOND;
 
 /// The time in which a replica that keeps up applies a check.
 const CHECK_TIME: u64 = 200 * MS;
+
+/// The operator waits for a replica to catch up until its choice has been refused so often.
+const REFUSED_CHOICES_MAX: usize = 10;
 
 /// What the shard is going through while the operator acts.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -47,6 +52,8 @@ pub(super) struct Verdicts {
     pub(super) are_flaws_hidden: bool,
     /// The operator has chosen a wrong replica, has rebuilt a right one, or has recovered the shard from a wrong one.
     pub(super) has_erred: bool,
+    /// The choices that were refused because their replica was behind.
+    refused_choices: usize,
 }
 
 fn run(seed: u64, counts: &mut Counts) -> Result<(), Broken> {
@@ -66,10 +73,13 @@ fn run(seed: u64, counts: &mut Counts) -> Result<(), Broken> {
         let homes = world.homes_of(0);
         let missed = (world.random(3) == 0).then(|| world.draw(&homes));
         world.check_digests_without(missed)?;
-        // Snapshots may have replaced each right state before any verdict. Nothing can prevent that.
         let is_judged = world.cluster.root.table().row(0).is_some_and(|row| row.judged_at > 0);
         if upheaval == Upheaval::Transfer && !is_judged && !world.has_right_state_on_disk()? {
+            world.counts.except(Exception::ReplacedBeforeVerdict);
             return Ok(());
+        }
+        if is_judged && world.random(3) == 0 {
+            world.let_right_replica_lag(is_blind)?;
         }
         for _ in 0..world.random(4) {
             let pause_max = world.draw(&[10 * MS, 300 * MS, 3 * SECOND]);
@@ -79,6 +89,7 @@ fn run(seed: u64, counts: &mut Counts) -> Result<(), Broken> {
         }
         world.follow_cures()?;
         world.move_each_replica()?;
+        world.move_kept_replicas_away()?;
         check(world.has_right_state_on_disk()?, || format!("no right state is left: {}", world.describe()))
     })
 }
@@ -147,6 +158,28 @@ impl World<'_> {
         self.cluster.losses.permit = Permit::Lossless;
         self.kill_for_good(&dead, Death::Stopped);
         self.recover_until_done(survivor, 0)
+    }
+
+    /// A right replica misses a call of the operator and a checkpoint.
+    fn let_right_replica_lag(&mut self, is_blind: bool) -> Result<(), Broken> {
+        let Some(at) = self.homes_of(0).into_iter().find(|at| self.flaw_at(*at) == Some(0)) else {
+            return Ok(());
+        };
+        self.switch_off(at);
+        self.intervene(is_blind)?;
+        self.run_for(10 * SECOND)?;
+        self.switch_on(at);
+        Ok(())
+    }
+
+    /// In the end the operator chooses another replica, as the refusal advises. The right state must then be kept.
+    pub(super) fn note_right_replica_is_behind(&mut self) {
+        let verdicts = &mut self.cluster.verdicts;
+        verdicts.refused_choices += 1;
+        if verdicts.refused_choices == REFUSED_CHOICES_MAX && !verdicts.has_erred {
+            verdicts.has_erred = true;
+            self.counts.except(Exception::RightStateNeedsRestore);
+        }
     }
 
     /// Makes one call about shard 0. An operator who is not blind knows which replicas are right.
@@ -251,10 +284,10 @@ impl World<'_> {
         }
         for machine in &self.machines {
             for name in machine.dir.names().map_err(|error| error.to_string())? {
-                let Some((0, id)) = replica_in(&name) else { continue };
+                let Some((0, id)) = replica_in(name.trim_start_matches(MOVED)) else { continue };
                 let files = machine.app.state_files.get(&(0, id.0)).map(|state| state.after_crash());
                 let open = || Ok(ShardList(files.unwrap_or_default(), 0));
-                let state = set_aside::read_state(&machine.dir.child(&name), open);
+                let state = kept_state::read(&machine.dir.child(&name), open);
                 if state.is_ok_and(|ShardList(list, _)| !list.writes.is_empty() && list.flaw() == 0) {
                     return Ok(true);
                 }
@@ -270,7 +303,8 @@ fn the_right_state_outlasts_any_verdict_and_choice() {
 }
 
 /// Each rule with a seed that notices it.
-const RULES: [(Rule, u64); 5] = [
+const RULES: [(Rule, u64); 6] = [
+    (Rule::DifferentStateIsNotReplaced, 0),
     (Rule::CopyIsNoWitness, 18),
     (Rule::SourceSharesDoubt, 257),
     (Rule::DoubtedReplicaIsKept, 6),

@@ -8,7 +8,6 @@ use std::sync::{Arc, Mutex};
 use crate::disk::Dir as _;
 use crate::error::lock;
 use crate::shards::storage::replica_keys::ReplicaKeys;
-use crate::shards::storage::set_aside::replica_in;
 use crate::system::directory::Directory;
 use crate::{Failure, ReplicaKey, Sharded, SharedDatabase};
 
@@ -27,7 +26,7 @@ pub(crate) struct Database<S> {
 #[derive(PartialEq)]
 struct Outline {
     keys: Arc<ReplicaKeys>,
-    directories: BTreeSet<String>,
+    names: BTreeSet<String>,
 }
 
 impl<S: Sharded> Database<S> {
@@ -73,8 +72,7 @@ impl<S: Sharded> Database<S> {
         is_stopping: impl Fn() -> bool,
     ) -> io::Result<()> {
         let mut swept = lock(&self.swept);
-        let directories = self.data.names()?.into_iter().filter(|name| replica_in(name).is_some()).collect();
-        let outline = Outline { keys, directories };
+        let outline = Outline { keys, names: BTreeSet::from_iter(self.data.names()?) };
         if swept.as_ref() == Some(&outline) {
             return Ok(());
         }

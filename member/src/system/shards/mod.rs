@@ -14,6 +14,7 @@ mod appliers;
 mod bulk_work;
 mod database;
 mod disk_threads;
+mod keeper;
 mod logger;
 mod main_thread;
 mod pool;

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use super::appliers::Appliers;
 use super::database::DATABASE;
+use super::keeper::Keeper;
 use super::main_thread::MainThread;
 use super::runtime::Runtime;
 pub(crate) use super::states::{OpenStates, States};
@@ -68,6 +69,8 @@ impl<S: Sharded> RunningShards<S> {
         let config = files::fit_to_volume(config, volume_bytes);
         Budget::SHARDS.warn_if_over_limit(&config);
         let (opening, states) = open_storage(&dir, &config, open_states)?;
+        let states = Arc::new(states);
+        let keeper = Arc::new(Keeper::new(config.clone(), dir.clone(), Arc::clone(&states), opening.keys()));
         control.check()?;
 
         let cpus = thread::available_parallelism().map_or(1, NonZero::get);
@@ -83,7 +86,11 @@ impl<S: Sharded> RunningShards<S> {
         );
         let root = match root {
             Ok(root) => root,
-            Err(failure) => return Err(opening.fail(failure, &dir, &config, dir.path())),
+            Err(failure) => {
+                let failure = opening.fail(failure, &dir, &config, dir.path());
+                keeper.finish(Some(&failure));
+                return Err(failure);
+            }
         };
 
         let root_handle = Arc::new(root.without_thread());
@@ -94,7 +101,9 @@ impl<S: Sharded> RunningShards<S> {
             end: Arc::default(),
             thread: None,
         };
-        let appliers = Appliers::new(&runtime.router, root.transport().clone(), states, opening.keys(), cpus);
+        let transport = root.transport().clone();
+        let appliers =
+            Appliers::new(&runtime.router, transport, states, opening.keys(), keeper.clone(), cpus);
         let restored_bytes = appliers.restored_bytes();
         let end = Arc::clone(&running.end);
         let address = running.calls.sender().address();
@@ -108,6 +117,7 @@ impl<S: Sharded> RunningShards<S> {
             if matches!(result, Err(Failure::Removed)) {
                 keep_replicas_of_removed(&dir, &config, own, dir.path());
             }
+            keeper.finish(result.as_ref().err());
             dir.unlock();
             if !dir.is_cancelled() {
                 log_failure(&config.logger, &result);

@@ -5,7 +5,9 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::{fs, io};
 
-use raftring_member::{Failure, Layout, LocalCluster, ReplicaKey, Shards, SharedDatabase};
+use raftring_member::{
+    Failure, Layout, LocalCluster, ReplicaKey, Sharded as _, Shards, SharedDatabase, read_set_aside,
+};
 use raftring_testkit::{eventually, wait_for};
 
 use super::{Cluster, List, SHARDS, assert_all_have, config, configure, health, retry, shard, write_to_all};
@@ -18,6 +20,8 @@ struct Disk {
     rows: BTreeMap<ReplicaKey, u16>,
     deleted: BTreeSet<ReplicaKey>,
     refuses_deletions: bool,
+    /// The rows of these replicas cannot be opened.
+    unreadable: BTreeSet<ReplicaKey>,
     refused_deletions: usize,
     /// The sweeps that have begun.
     listings: usize,
@@ -57,7 +61,7 @@ impl SharedDatabase for Database {
         let mut disk = lock(&self.0);
         assert!(!disk.deleted.contains(&key), "the rows of a replica were deleted before it had left");
         assert_eq!(*disk.rows.entry(key).or_insert(shard), shard);
-        Ok(List::default())
+        if disk.unreadable.contains(&key) { Err(io::Error::other("a bad page")) } else { Ok(List::default()) }
     }
 
     fn replicas(&self) -> io::Result<Vec<ReplicaKey>> {
@@ -163,19 +167,31 @@ fn the_rows_of_a_replica_that_has_left_are_deleted_even_after_a_crash() {
 
 #[test]
 #[ignore = "long"]
-fn a_rebuilt_replica_keeps_its_rows_until_its_directory_is_deleted() {
+fn a_rebuilt_replica_keeps_its_rows_until_its_state_is_saved_wherever_its_directory_is() {
     let (mut cluster, dir, disk) = start(Layout::everywhere(2));
+    assert_all_have(cluster.member(0), "word");
+    let former = find(&dir, "shard-1-").expect("a replica");
+    let old_key = ReplicaKey::of(&former.join("state")).expect("a directory").expect("a key");
+    lock(&disk).unreadable.insert(old_key);
     retry(|| shard(cluster.member(1), 1).rebuild(&cluster.member(0).status().url));
     eventually(|| shards_with_rows(&disk) == [0, 1, 1]);
     let replaced = wait_for("the old directory", || find(&dir, "replaced-"));
-    let old_key = ReplicaKey::of(&replaced.join("state")).expect("a directory").expect("a key");
 
+    fs::rename(&replaced, dir.join("elsewhere")).expect("a move");
     restart_and_sweep(&mut cluster, &disk);
     assert_eq!(shards_with_rows(&disk), [0, 1, 1]);
+    eventually(|| health(cluster.member(0)).unsaved.len() == 1);
 
-    fs::remove_dir_all(replaced).expect("it is deleted");
-    eventually(|| lock(&disk).deleted.contains(&old_key));
-    assert_eq!(shards_with_rows(&disk), [0, 1]);
+    // The operator tries to put the replica back into service.
+    cluster.stop(0).expect("a stop");
+    fs::rename(dir.join("elsewhere"), &former).expect("a move");
+    fs::remove_file(former.join("replaced")).expect("it is deleted");
+    lock(&disk).unreadable.clear();
+    cluster.restart(0).expect("a restart");
+    eventually(|| shards_with_rows(&disk) == [0, 1] && health(cluster.member(0)).unsaved.is_empty());
+    assert!(replaced.join("state.backup").exists());
+    let state = read_set_aside(&replaced, |_| Ok(List::default())).expect("a state");
+    assert!(String::from_utf8_lossy(&state.query(b"")).contains("word"));
 }
 
 #[test]

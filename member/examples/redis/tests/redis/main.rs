@@ -3,6 +3,7 @@
 mod before_0_7;
 mod cluster;
 mod commands;
+mod kept;
 mod mixed;
 mod operations;
 mod released_0_5;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use bytes::Buf as _;
 use lsm_tree::{AbstractTree as _, Guard as _, SeqNo};
 use raftring_member::ReplicaKey;
 use raftring_testkit::release::Build;
@@ -122,6 +123,25 @@ fn read_fjall(cluster: &Cluster, at: usize) -> BTreeMap<ReplicaKey, Rows> {
     replicas
 }
 
+/// A backup has a header, a label and a checksum, and then a header, a head, the state and a checksum.
+fn rows_in_backup(backup: &[u8]) -> Rows {
+    let mut rest = &backup[..backup.len() - 4];
+    for checksum_bytes in [4, 0] {
+        rest.advance(12);
+        let length = rest.get_u32_le() as usize;
+        rest.advance(length + checksum_bytes);
+    }
+    let mut rows = Rows::from([(Vec::new(), rest.copy_to_bytes(8).to_vec())]);
+    while !rest.is_empty() {
+        let [name, row] = [(); 2].map(|()| {
+            let length = rest.get_u32() as usize;
+            rest.copy_to_bytes(length).to_vec()
+        });
+        rows.insert(name, row);
+    }
+    rows
+}
+
 /// The directory of a former replica, and the rows that it had when it was given up.
 pub(crate) struct Kept {
     pub(crate) at: usize,
@@ -133,7 +153,10 @@ impl Kept {
     /// The member must be stopped.
     #[track_caller]
     pub(crate) fn read(cluster: &Cluster, at: usize, directory: PathBuf) -> Self {
-        let rows = read_database(cluster, at).remove(&key_of(&directory)).unwrap_or_default();
+        let rows = match fs::read(directory.join("state.backup")) {
+            Ok(backup) => rows_in_backup(&backup),
+            Err(_) => read_database(cluster, at).remove(&key_of(&directory)).unwrap_or_default(),
+        };
         assert!(rows.len() > 1, "{} has no rows", directory.display());
         Self { at, directory, rows }
     }

@@ -23,7 +23,7 @@ pub(crate) fn upgrade_all_and_roll_one_back(commit: &str) {
         Some(mixed.ctl(&old, "events")).filter(|history| history.contains("has called `rebuild"))
     });
     mixed.cluster.kill_all();
-    let kept = Kept::read(&mixed.cluster, 0, replaced);
+    let kept = Kept::read(&mixed.cluster, 0, replaced.clone());
 
     mixed.cluster.start_program(&new.server, &[0, 1, 2]);
     mixed.check(0, &new);
@@ -32,6 +32,7 @@ pub(crate) fn upgrade_all_and_roll_one_back(commit: &str) {
         history.lines().all(|event| found.contains(event))
     });
 
+    wait_until("the kept replica is completed", || replaced.join("state.backup").exists());
     mixed.cluster.stop(0);
     kept.check(&mixed.cluster);
     mixed.launch(0, &old);

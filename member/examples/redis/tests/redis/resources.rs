@@ -127,7 +127,7 @@ impl Volume {
     }
 
     /// The space of the files that are deleted, but still open.
-    fn hidden_bytes(&self) -> u64 {
+    pub(crate) fn hidden_bytes(&self) -> u64 {
         let volume = rustix::fs::statvfs(&self.0).expect("a volume");
         let used = (volume.f_blocks - volume.f_bfree) * volume.f_frsize;
         let in_files = files_in(&self.0).iter().flat_map(fs::metadata).map(|it| it.blocks() * 512).sum();

@@ -241,7 +241,7 @@ fn a_recovery_keeps_each_replica_and_sets_it_aside_if_the_survivor_lacked_one_of
         };
         let row = Row { recoveries: vec![recovery], kept_below: ReplicaId(3), ..Row::default() };
         storage.delete(0, &Table { shards: vec![row], ..Table::default() });
-        assert_eq!(storage.directories(), BTreeSet::from([kept.to_owned()]));
+        assert_eq!(storage.directories(), BTreeSet::from([kept, "unsaved-shard-0-1"].map(str::to_owned)));
     }
 }
 
