@@ -412,7 +412,9 @@ impl Refusal {
                 "that member has no replica of the shard",
                 [Cure::CorrectArguments],
             )
-            .advise("choose a member that has one"),
+            .advise(
+                "check the URL and the shard, and whether an earlier call has already rebuilt that replica",
+            ),
             Self::NoMajorityToCopy(shard) => Diagnosis::new(
                 "no_majority_to_copy",
                 format!("the other replicas of shard {shard} that run and keep up are no majority"),

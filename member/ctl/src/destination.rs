@@ -94,6 +94,7 @@ impl Contents<'_> {
         let mut lacking = BTreeSet::new();
         for listed in list_backup(existing) {
             match listed {
+                Ok(old) if old.is_kept => return Err("it has the state of a kept replica".to_owned()),
                 Ok(old) if self.successors(&old)?.all(|shard| self.shards.binary_search(&shard).is_ok()) => {}
                 Ok(old) if old.shards == 0 => {
                     return Err(

@@ -60,8 +60,11 @@ pub(crate) fn verify(
     if let Some(shard) = kept_shard {
         json["kept_shard"] = shard.into();
         let verdict =
-            format!("The state of the kept replica is whole. It is shard {shard} of {contents}.{last}");
-        return out.say(&json, &[&verdict, "`restore --fill-from` takes any other shards from a backup."]);
+            format!("The file is whole. It begins with the kept state of shard {shard} of {contents}.{last}");
+        return out.say(
+            &json,
+            &[&verdict, "`restore --fill-from` takes the shards that it lacks, if any, from a backup."],
+        );
     }
     let verdict = match part {
         Some(part) => {

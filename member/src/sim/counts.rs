@@ -26,8 +26,8 @@ impl Exception {
     /// The highest share of a sweep's seeds that has been measured, in thousandths.
     pub(super) const fn per_mille(self) -> usize {
         match self {
-            Self::ReplacedBeforeVerdict => 1001,
-            Self::RightStateNeedsRestore => 1006,
+            Self::ReplacedBeforeVerdict => 1,
+            Self::RightStateNeedsRestore => 36,
             Self::Slight => 1002,
             Self::RareStalls => 1003,
             Self::OverloadedUplinks => 1004,

@@ -16,6 +16,8 @@ pub struct ListedShard {
     pub shard: u16,
     /// The number of shards of the cluster, or 0 for the backup of a [`Member`](crate::Member).
     pub shards: u16,
+    /// True for the state of a [kept replica](crate::ShardHealth::kept), which may have no other copy.
+    pub is_kept: bool,
 }
 
 /// Lists the shards in a backup, in a part of a backup, or in any concatenation of backups. Use it to learn what a file has before
@@ -26,8 +28,10 @@ pub struct ListedShard {
 /// [`Failure::Format`] for the backup of a later release.
 pub fn list_backup(backup: impl Read + Seek) -> impl Iterator<Item = Result<ListedShard, Failure>> {
     labels(backup).map(|found| {
-        let (Label { name, shard, shards, .. }, _) = found?;
-        Ok(ListedShard { name, shard: shard as u16, shards: shards as u16 })
+        let (label, _) = found?;
+        let is_kept = label.is_of_kept_replica();
+        let Label { name, shard, shards, .. } = label;
+        Ok(ListedShard { name, shard: shard as u16, shards: shards as u16, is_kept })
     })
 }
 

@@ -41,7 +41,7 @@ pub(crate) fn indexes(dir: &impl Dir) -> io::Result<Vec<u64>> {
     numbered(dir, "", EXTENSION, name)
 }
 
-pub(super) fn remove_where(dir: &impl Dir, is_removed: impl Fn(u64) -> bool) -> io::Result<()> {
+pub(crate) fn remove_where(dir: &impl Dir, is_removed: impl Fn(u64) -> bool) -> io::Result<()> {
     for index in indexes(dir)? {
         if is_removed(index) {
             dir.remove(&name(index))?;

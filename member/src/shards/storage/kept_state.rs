@@ -13,7 +13,7 @@ use crate::config::LOG_BYTES;
 use crate::disk::Dir;
 use crate::snapshot::base::MemberBase;
 use crate::snapshot::checkpoint::SnapshotMeta;
-use crate::snapshot::kept_backup;
+use crate::snapshot::{kept_backup, snapshot_file};
 use crate::wal::scan::scan;
 use crate::wire::hello::Identity;
 use crate::{Failure, Sharded, StateMachine};
@@ -53,6 +53,8 @@ pub(crate) fn save<S: Sharded>(
     if snapshot.index == 0 {
         return Ok(());
     }
+    // A later file is the leader's snapshot, which the replica has not installed.
+    snapshot_file::remove_where(dir, |index| index > snapshot.index)?;
     Arc::get_mut(&mut applier.progress).expect("no node shares the progress").saving = saving;
     let kept_replica = Some(identity);
     let request =

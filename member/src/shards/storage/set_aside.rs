@@ -132,7 +132,11 @@ pub(super) fn list_kept(data: &impl Dir, former: KeptReplicas) -> io::Result<Kep
     let unsaved = Vec::from_iter(list_unsaved(data)?.into_iter().map(|(shard, id)| unsaved_name(shard, id)));
     let known = BTreeMap::from_iter(if unsaved == former.unsaved { former.directories } else { Vec::new() });
     let with_size = |name: String| {
-        let bytes = known.get(&name).copied().unwrap_or_else(|| data.child(&name).total_bytes());
+        let bytes = known
+            .get(&name)
+            .copied()
+            .filter(|bytes| *bytes > 0)
+            .unwrap_or_else(|| data.child(&name).total_bytes());
         (name, bytes)
     };
     Ok(KeptReplicas { directories: kept_names(data)?.into_iter().map(with_size).collect(), unsaved })

@@ -17,7 +17,7 @@ use crate::system::directory::Directory;
 use crate::wire::ids::ReplicaId;
 use crate::{Config, Failure, Sharded};
 
-/// A save that has failed is repeated when the disk's room has grown by its size divided by this, and at each start.
+/// A save that has failed is repeated when the room has grown by its size divided by this, or the directory has changed.
 const RETRY_GROWTH_DIVISOR: u64 = 8;
 
 pub(super) struct Keeper<S> {
@@ -25,8 +25,26 @@ pub(super) struct Keeper<S> {
     data: Directory,
     states: Arc<States<S>>,
     keys: PublishedKeys,
-    /// The room that each directory had when its save failed. A round holds the lock.
-    failures: Mutex<BTreeMap<String, u64>>,
+    /// By the name of the replica's marker. A round holds the lock.
+    failures: Mutex<BTreeMap<String, FailedSave>>,
+}
+
+#[derive(Default)]
+struct FailedSave {
+    room: u64,
+    directory_bytes: u64,
+}
+
+impl FailedSave {
+    /// A directory that is being copied back must keep its size for one round.
+    fn is_retry_due(&mut self, room: u64, dir: &Directory) -> bool {
+        let directory_bytes = dir.total_bytes();
+        if directory_bytes != self.directory_bytes {
+            *self = Self { room: 0, directory_bytes };
+            return false;
+        }
+        room - room / RETRY_GROWTH_DIVISOR > self.room
+    }
 }
 
 impl<S: Sharded> Keeper<S> {
@@ -51,15 +69,16 @@ impl<S: Sharded> Keeper<S> {
                 if self.states.database().is_none() {
                     self.data.remove(&marker)?;
                 }
+                failures.insert(marker, FailedSave::default());
                 continue;
             };
             let room = room();
-            let is_due =
-                failures.get(&name).is_none_or(|former| room - room / RETRY_GROWTH_DIVISOR > *former);
-            if !is_due || replica_of(&name).is_some() {
+            let dir = self.data.child(&name);
+            if replica_of(&name).is_some()
+                || failures.get_mut(&marker).is_some_and(|it| !it.is_retry_due(room, &dir))
+            {
                 continue;
             }
-            let dir = self.data.child(&name);
             let saved = match dir.lock_state(NonBlockingLockExclusive) {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => continue,
                 _exclusive => catching(|| self.save(&dir, shard, id, room, saving)),
@@ -73,10 +92,16 @@ impl<S: Sharded> Keeper<S> {
                     name,
                     cause
                 );
-                failures.insert(name, room);
-            } else {
-                slog::info!(self.config.logger, "{} is complete, and may be moved away", name);
-                self.data.remove(&marker)?;
+                failures.insert(marker, FailedSave { room, directory_bytes: dir.total_bytes() });
+                continue;
+            }
+            self.data.remove(&marker)?;
+            if failures.remove(&marker).is_some() {
+                slog::warn!(
+                    self.config.logger,
+                    "the state of {} is saved now, and the directory may be moved away",
+                    name
+                );
             }
         }
         Ok(())

@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::io::{self, Read as _};
 
 use raftring_testkit::release::Build;
-use raftring_testkit::{eventually, wait_for};
+use raftring_testkit::{Ctl, eventually, wait_for};
 
 use crate::cluster::{Cluster, PROGRAM};
 use crate::mixed::{Mixed, directories, key_of};
@@ -23,8 +23,11 @@ fn a_kept_replica_is_moved_away_and_restored_in_place_of_its_shard() {
 
     let [state, backup] =
         ["moved/state.backup", "today.backup"].map(|it| mixed.cluster.path(it).display().to_string());
-    assert!(mixed.cluster.ctl(&format!("verify {state}")).contains("It is shard 0"));
+    assert!(mixed.cluster.ctl(&format!("verify {state}")).contains("kept state of shard 0"));
     mixed.ctl(&build, &format!("backup {backup}"));
+    let overwrite =
+        Ctl::new(&build.ctl, &mixed.cluster, 0).command(&["backup", &state]).output().expect("it starts");
+    assert!(String::from_utf8_lossy(&overwrite.stderr).contains("kept replica"), "{overwrite:?}");
     let mut restored = Cluster::new(1, 2);
     let member = format!("{} {}", restored.directory(0).display(), restored.url(0));
     restored.ctl(&format!("restore --name redis {state} --fill-from {backup} {member}"));
