@@ -23,15 +23,15 @@ pub(super) enum Exception {
 }
 
 impl Exception {
-    /// The highest share of a sweep's seeds that has been measured, in thousandths.
+    /// The highest measured share of a sweep's seeds, in thousandths. An exception that no seed had counts as one seed.
     pub(super) const fn per_mille(self) -> usize {
         match self {
             Self::ReplacedBeforeVerdict => 1,
             Self::RightStateNeedsRestore => 36,
-            Self::Slight => 1002,
-            Self::RareStalls => 1003,
-            Self::OverloadedUplinks => 1004,
-            Self::UnevenSlowApplies => 1005,
+            Self::Slight => 10,
+            Self::RareStalls => 40,
+            Self::OverloadedUplinks => 260,
+            Self::UnevenSlowApplies => 10,
         }
     }
 }

@@ -139,10 +139,20 @@ fn no_snapshot_replaces_a_replica_that_differs_and_its_state_is_restored() {
     for _ in 0..32 {
         wait_for("a write", || members[0].shards.all().next()?.submit(vec![b'b'; 128 << 10]).wait().ok());
     }
+    // A leader keeps its log for a follower that it has heard lately.
+    drop(members);
+    let restart = |members| {
+        start_with(&site, "data", members, layout, |at, config| {
+            *config = site.config(at, 3);
+            config.log_bytes = 1 << 20;
+        })
+    };
+    let mut members = restart(1..3);
+    wait_for("a write", || members[0].shards.all().next()?.submit("c").wait().ok());
     for member in &members {
         wait_for("a snapshot", || member.shards.all().next()?.local()?.backup().wait().ok());
     }
-    members.extend(start_with(&site, "data", 0..1, layout, |_, config| *config = site.config(0, 3)));
+    members.extend(restart(0..1));
     status_when(&site, |status| advises(status, "no snapshot may replace it"));
 
     until_done(&site, &format!("rebuild-replica {} 0 --from {}", site.url(0), site.url(1)));
