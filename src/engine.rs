@@ -4,8 +4,7 @@ use bytes::Bytes;
 use thiserror::Error;
 
 use crate::id::MemberId;
-use crate::raft::{Origin, Raft, SnapshotStatus};
-use crate::raftpb::{Message, Priority};
+use crate::raftpb::Priority;
 
 /// Receives what other members send with [`Transport::send_bytes`](crate::Transport::send_bytes). Any closure with the arguments of
 /// [`Engine::receive`] implements it.
@@ -65,7 +64,7 @@ pub enum SendError {
     /// The peer is connected by etcd's streams. If a failed link handshake is the cause, the transport retries it.
     #[error("the peer is connected without a link: it must be raftring, and proxies must forward TCP")]
     NoLink,
-    /// The peer runs raftring 0.5.0 or earlier, or its transport receives the messages of [`Raft`].
+    /// The peer runs raftring 0.5.0 or earlier, or its transport receives the messages of [`Raft`](crate::Raft).
     #[error(
         "the peer takes only Raft messages: upgrade it, and start it with `Inputs` or `Transport::start_engine`"
     )]
@@ -76,19 +75,4 @@ pub enum SendError {
     /// The message exceeds `Config::frames`.
     #[error("the message is too large: split it, or raise `frames.frame_bytes_max` of all members")]
     TooLarge,
-}
-
-/// Fills the place of Raft in the transport of an engine. It takes nothing, so a posted message gets an error.
-pub(crate) struct NoRaft;
-
-impl Raft for NoRaft {
-    fn process(&self, _: Origin, _: &mut Vec<Message>) {}
-
-    fn is_id_removed(&self, _: MemberId) -> bool {
-        false
-    }
-
-    fn report_unreachable(&self, _: MemberId) {}
-
-    fn report_snapshot(&self, _: MemberId, _: SnapshotStatus) {}
 }

@@ -54,12 +54,10 @@ pub enum Rule {
     GroupWaitsInHalf,
     /// The messages of a peer that was removed or moved are not delivered.
     RetiredPeerDeliversNothing,
-    /// A link is lent to an engine only after its waiting messages were taken.
-    LeaseFollowsWaiting,
-    /// A thread reads no more of a link that the core has closed.
-    ClosedLeaseIsNotRead,
-    /// The core takes back a link that an engine leaves unread.
-    UnreadLeaseIsRecalled,
+    /// An engine reads a link only after it has got what the core has read there.
+    EngineReadsAfterCore,
+    /// The core reads a link that an engine leaves unread.
+    CoreReadsForAbsentEngine,
 
     /// A member that reads one of etcd's streams offers a link again.
     StreamRetriesLink,

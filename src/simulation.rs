@@ -75,8 +75,8 @@ fn start_intake<T: Send + 'static>(config: Config, cores: &Cores) -> Intake<T> {
 /// Also returns the task that flushes, which the caller polls.
 #[cfg(feature = "tokio")]
 pub fn start_task<T: Send + 'static>(config: Config, cores: &Cores) -> (Peers, TokioInputs<T>, BoxedTask) {
-    let (peers, inputs) = TokioInputs::new(start_intake(config, cores), None);
-    (peers.clone(), inputs, Box::pin(flush(peers)))
+    let (peers, inputs) = TokioInputs::new(start_intake(config, cores));
+    (peers.clone(), inputs, Box::pin(flush(peers, 0)))
 }
 
 /// The steps of [`Inputs::receive`], between which the caller sleeps.
@@ -84,21 +84,22 @@ pub struct ThreadInputs<T>(pub Inputs<T>);
 
 impl<T: Send + 'static> ThreadInputs<T> {
     pub fn start(config: Config, cores: &Cores, waker: Waker) -> (Peers, Self) {
-        let (peers, mut inputs) = Inputs::new(start_intake(config, cores)).expect("an epoll opens");
-        inputs.waker = waker;
+        let (peers, inputs) = Inputs::new(start_intake(config, cores)).expect("an epoll opens");
+        inputs.intake.set_waker(waker);
         (peers, Self(inputs))
     }
 
     pub fn take(&mut self) -> Option<Input<T>> {
-        self.0.next(now(), false)
+        self.0.look(now(), false);
+        self.0.intake.next()
     }
 
     pub fn begin_wait(&self) -> bool {
         self.0.begin_wait()
     }
 
-    pub fn end_wait(&mut self, has_slept: bool) {
-        self.0.wait(has_slept.then_some(Duration::ZERO));
+    pub fn end_wait(&mut self) {
+        self.0.wait(Duration::ZERO);
     }
 }
 

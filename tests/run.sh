@@ -32,7 +32,7 @@ long_steps() {
     # A step in the background that installed it could meet the lock of another installation.
     need protoc protobuf-compiler
     # These steps get the CPU time that the builds and the tests with real processes leave. Only the last takes cargo's lock.
-    in_background 19 scripts dependencies models member_simulator
+    in_background 19 scripts dependencies models instructions member_simulator
     build_long_tests
     build_unpublished
     run build_release lints doctests

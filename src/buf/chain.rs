@@ -67,6 +67,7 @@ impl Chain {
     ///
     /// # Panics
     /// If `count` exceeds the smallest pooled block.
+    #[inline]
     pub fn spare(&mut self, pool: &Pool, busy: bool, count: usize) -> &mut [u8] {
         if self.filling.len() - self.at < count {
             self.grow(pool, busy, count);
@@ -87,6 +88,7 @@ impl Chain {
     }
 
     /// Marks the first `count` bytes of the last [`Chain::spare`] as written.
+    #[inline]
     pub fn commit(&mut self, count: usize) {
         let block = self.blocks.len();
         let start = self.at;

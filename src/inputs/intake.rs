@@ -1,25 +1,33 @@
 //! What a thread and a task have in common: the input that is ready, in its order. Nothing here waits.
 
 use std::collections::VecDeque;
-use std::io;
 use std::sync::Arc;
 use std::task::Waker;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 
+use super::links::Links;
 use super::mail::{CLASSES, Class, Losses, Mail};
 use super::{Input, InputSender, Peers};
 use crate::config::Config;
 use crate::cores::{Cores, CoresConfig};
 use crate::error::{ConfigError, StartError};
 use crate::id::MemberId;
+use crate::proto::stream::policy::ROUND_MAX;
 use crate::raftpb::Priority;
-use crate::requests::{LinkReader, Responder, TakesInput};
+use crate::requests::Responder;
+use crate::runtime::clock;
+use crate::shared::application::Application;
+use crate::shared::receive::inlet::{Progress, TakesInput};
 use crate::sync::Spin;
-use crate::transport::{Application, Transport};
+use crate::transport::Transport;
 
 /// An empty list keeps room for this many inputs.
 const SPARE_INPUTS_MAX: usize = 1 << 14;
+
+/// A call that does not wait reads each link at most so often, which is enough for a full socket buffer.
+const LOOKS_MAX: usize = 64;
 
 pub(crate) struct Intake<T> {
     mail: Arc<Mail<T>>,
@@ -30,8 +38,9 @@ pub(crate) struct Intake<T> {
     losses: Losses,
     /// The class of the last input.
     turn: usize,
-    /// The classes that had no ready input when the current look began.
-    is_wanted: [bool; CLASSES],
+    pub(super) links: Links,
+    /// An engine that always has input writes its streams and reads its links at this time.
+    round_ends: Instant,
     has_stopped: bool,
 }
 
@@ -47,7 +56,7 @@ impl<T: Send + 'static> Intake<T> {
 
     /// `start` makes the transport.
     pub(crate) fn start_with(
-        mut config: Config,
+        config: Config,
         start: impl FnOnce(Config, Application) -> Result<Transport, StartError>,
     ) -> Result<Self, StartError> {
         config.validate_for_engine()?;
@@ -59,17 +68,17 @@ impl<T: Send + 'static> Intake<T> {
             return unset("link_runtime", "the engine reads its links in `receive`: leave this unset");
         }
         let mail = Arc::new(Mail::new());
-        config.requests = Some(Arc::clone(&mail) as _);
-        config.link_runtime = Some(Arc::clone(&mail) as _);
+        let links = Links::new().map_err(StartError::System)?;
         let transport = start(config, Application::ReadingEngine(Arc::clone(&mail) as _))?;
-        let peers = Peers::new(transport);
+        let peers = Peers::new(transport, Arc::clone(&mail.presence));
         Ok(Self {
             mail,
             peers,
             ready: Default::default(),
             losses: Losses::default(),
             turn: 0,
-            is_wanted: [true; CLASSES],
+            links,
+            round_ends: clock::now(),
             has_stopped: false,
         })
     }
@@ -80,6 +89,7 @@ impl<T> Intake<T> {
         InputSender(Arc::clone(&self.mail))
     }
 
+    #[inline]
     pub(crate) fn has_ready(&self) -> bool {
         self.ready.iter().any(|list| !list.is_empty()) || self.has_stopped
     }
@@ -87,16 +97,32 @@ impl<T> Intake<T> {
     /// Takes from one class until that is empty, or until the next look.
     #[inline]
     pub(crate) fn next(&mut self) -> Option<Input<T>> {
-        for _ in 0..CLASSES {
-            if let Some(input) = self.ready[self.turn].pop_front() {
-                if let Input::Loss { peer, priority } = input {
-                    self.mark_taken(peer, priority);
-                }
-                return Some(input);
+        if self.ready[self.turn].is_empty() {
+            let mut later = (1..CLASSES).map(|step| (self.turn + step) % CLASSES);
+            match later.find(|class| !self.ready[*class].is_empty()) {
+                Some(class) => self.turn = class,
+                None => return self.has_stopped.then(|| Input::Stopped),
             }
-            self.turn = (self.turn + 1) % CLASSES;
         }
-        self.has_stopped.then_some(Input::Stopped)
+        if let Some(&Input::Loss { peer, priority }) = self.ready[self.turn].front() {
+            self.mark_taken(peer, priority);
+        }
+        self.ready[self.turn].pop_front()
+    }
+
+    /// Also finds what has only just arrived.
+    pub(super) fn try_next(&mut self) -> Option<Input<T>> {
+        if !self.has_ready() {
+            let now = clock::now();
+            self.links.poll(Duration::ZERO);
+            for _ in 0..LOOKS_MAX {
+                self.look(now);
+                if self.has_ready() || !self.links.has_readable() {
+                    break;
+                }
+            }
+        }
+        self.next()
     }
 
     #[cold]
@@ -104,40 +130,78 @@ impl<T> Intake<T> {
         self.losses.remove(&(peer, priority)).expect("each `Loss` has a report").mark_taken();
     }
 
-    /// Begins to look for input: takes the mail, and passes each new lease to `register`. Only the classes without ready input get
-    /// more, which bounds the memory.
-    pub(crate) fn take_mail(&mut self, register: impl FnMut(LinkReader)) {
-        if self.has_stopped {
-            return;
+    #[inline]
+    pub(super) fn is_round_over(&self, now: Instant) -> bool {
+        now >= self.round_ends
+    }
+
+    #[inline]
+    pub(super) fn begin_round(&mut self, now: Instant) {
+        self.round_ends = now + ROUND_MAX;
+    }
+
+    /// Takes the mail, and reads each readable link once. Only the classes without ready input get more, which bounds the memory.
+    #[inline]
+    pub(super) fn look(&mut self, now: Instant) {
+        let has_mail = self.mail.presence.look();
+        self.turn = if self.has_ready() { (self.turn + 1) % CLASSES } else { Class::Urgent as usize };
+        if (has_mail || self.links.has_readable()) && !self.has_stopped {
+            self.fill(now, has_mail);
         }
-        self.turn = (self.turn + 1) % CLASSES;
-        self.is_wanted = self.ready.each_ref().map(VecDeque::is_empty);
-        for list in self.ready.iter_mut().filter(|list| list.is_empty()) {
-            list.shrink_to(SPARE_INPUTS_MAX);
+    }
+
+    /// What the core has read from a link is in the mail, and so precedes what the engine reads there afterwards.
+    fn fill(&mut self, now: Instant, has_mail: bool) {
+        let is_wanted = [Class::Urgent, Class::Bulk].map(|class| self.ready[class as usize].is_empty());
+        if has_mail {
+            self.take_mail();
         }
+        self.links.read(|inlet| {
+            let priority = Priority::from(inlet.kind);
+            let class = Class::from(priority) as usize;
+            if !is_wanted[class] {
+                return Progress::More;
+            }
+            let ready = &mut self.ready[class];
+            trim(ready);
+            inlet.read(now, &mut FromPeer { from: inlet.peer.id, priority, ready })
+        });
+    }
+
+    #[inline(never)]
+    fn take_mail(&mut self) {
+        self.ready.iter_mut().for_each(trim);
         let taken = self.mail.take(&mut self.ready, &mut self.losses);
         self.has_stopped = taken.is_stopped;
-        taken.leases.into_iter().for_each(register);
+        for link in taken.links.iter().filter_map(|link| link.upgrade()) {
+            self.links.add(&link);
+        }
         for id in taken.refused {
             self.peers.transport().offer_again(id);
         }
     }
 
-    /// Reads a link once, if its class is wanted. Returns true if it may have more. After an error the caller drops the link.
-    pub(crate) fn read(&mut self, link: &mut LinkReader) -> io::Result<bool> {
-        if !self.is_wanted[Class::from(link.priority()) as usize] {
-            return Ok(true);
-        }
-        link.read_input(&mut FromPeer { from: link.peer(), ready: &mut self.ready })
+    pub(crate) fn set_waker(&self, waker: Waker) {
+        self.mail.set_waker(waker);
     }
 
-    /// Lets the next mail wake the engine. Returns false if there is some already.
-    pub(crate) fn begin_wait(&self, waker: &Waker) -> bool {
-        self.mail.begin_wait(waker)
+    /// Lets the next mail wake the engine. Returns false if there is some already, or a link may have more.
+    #[inline]
+    pub(super) fn begin_wait(&self) -> bool {
+        !self.links.has_readable() && self.mail.presence.begin_wait()
     }
 
-    pub(crate) fn end_wait(&self) {
-        self.mail.end_wait();
+    /// The engine has stopped waiting. This saves other threads a needless wake-up.
+    #[inline]
+    pub(super) fn end_wait(&self) {
+        self.mail.presence.end_wait();
+    }
+}
+
+#[inline]
+fn trim<T>(list: &mut VecDeque<T>) {
+    if list.capacity() > SPARE_INPUTS_MAX && list.is_empty() {
+        list.shrink_to(SPARE_INPUTS_MAX);
     }
 }
 
@@ -152,17 +216,19 @@ impl<T> Drop for Intake<T> {
 
 struct FromPeer<'a, T> {
     from: MemberId,
-    ready: &'a mut [VecDeque<Input<T>>; CLASSES],
+    priority: Priority,
+    ready: &'a mut VecDeque<Input<T>>,
 }
 
 impl<T> TakesInput for FromPeer<'_, T> {
     fn take_request(&mut self, body: Bytes, responder: Responder) {
-        self.ready[Class::Urgent as usize].push_back(Input::Request { from: self.from, body, responder });
+        self.ready.push_back(Input::Request { from: self.from, body, responder });
     }
 
-    fn take_bytes(&mut self, priority: Priority, bytes: &mut Bytes) -> bool {
-        let message = Input::Message { from: self.from, priority, bytes: std::mem::take(bytes) };
-        self.ready[Class::from(priority) as usize].push_back(message);
-        true
+    #[inline]
+    fn take_bytes(&mut self, messages: &mut Vec<Bytes>) {
+        for bytes in messages.drain(..) {
+            self.ready.push_back(Input::Message { from: self.from, priority: self.priority, bytes });
+        }
     }
 }

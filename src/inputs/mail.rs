@@ -3,8 +3,8 @@
 use std::collections::VecDeque;
 use std::fmt;
 use std::mem;
-use std::sync::Arc;
 use std::sync::mpsc::TrySendError;
+use std::sync::{Arc, Weak};
 use std::task::Waker;
 
 use bytes::Bytes;
@@ -14,12 +14,14 @@ use super::Input;
 use crate::engine::Engine;
 use crate::id::MemberId;
 use crate::raftpb::Priority;
-use crate::requests::{LinkReader, LinkRuntime, PeerRequests, Responder};
+use crate::requests::Responder;
 use crate::shared::account::LossReport;
-use crate::shared::presence::{Presence, ReadsLinks};
-use crate::sync::Mutex;
+use crate::shared::application::ReadsLinks;
+use crate::shared::receive::inlet::Inlet;
+use crate::sync::{Mutex, Presence};
 
-/// The core stops reading while this many messages of one priority, or of their bytes, wait here.
+/// The core stops reading while this many messages of one priority, or of their bytes, wait here. Requests count too,
+/// and are refused once they have that many bytes by themselves.
 const MESSAGES_MAX: usize = 4096;
 const BYTES_MAX: usize = 16 << 20;
 
@@ -32,7 +34,7 @@ const UNKNOWN_MAX: usize = 64;
 /// Each class of input has its own queues and limits, so a flood of one does not delay the others.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Class {
-    /// Urgent messages, requests and events.
+    /// Urgent messages and requests, and events.
     Urgent,
     Bulk,
     Local,
@@ -50,17 +52,16 @@ pub(super) type Losses = FxHashMap<(MemberId, Priority), LossReport>;
 
 pub(super) struct Mail<T> {
     state: Mutex<State<T>>,
-    presence: Presence,
+    pub(super) presence: Arc<Presence>,
 }
 
 struct State<T> {
     queues: [Queue<T>; CLASSES],
     /// The report of each `Loss` in the queue.
     losses: Losses,
-    leases: Vec<LinkReader>,
+    links: Vec<Weak<Inlet>>,
     is_stopped: bool,
-    /// Set while the engine waits for input.
-    waker: Option<Waker>,
+    waker: Waker,
     is_closed: bool,
 }
 
@@ -75,6 +76,7 @@ struct Queue<T> {
 struct Counts {
     messages: usize,
     bytes: usize,
+    request_bytes: usize,
     events: usize,
     unknown: usize,
 }
@@ -84,7 +86,7 @@ struct Counts {
 pub(super) struct Taken {
     /// The peers whose messages should be offered again.
     pub(super) refused: Vec<MemberId>,
-    pub(super) leases: Vec<LinkReader>,
+    pub(super) links: Vec<Weak<Inlet>>,
     pub(super) is_stopped: bool,
 }
 
@@ -115,17 +117,16 @@ impl<T> Mail<T> {
         let state = State {
             queues,
             losses: Losses::default(),
-            leases: Vec::new(),
+            links: Vec::new(),
             is_stopped: false,
-            waker: None,
+            waker: Waker::noop().clone(),
             is_closed: false,
         };
-        Self { state: Mutex::new(state), presence: Presence::default() }
+        Self { state: Mutex::new(state), presence: Arc::default() }
     }
 
     /// Fills each empty list with the inputs of its class. `losses` has the report of each `Loss` in the lists.
     pub(super) fn take(&self, lists: &mut [VecDeque<Input<T>>; CLASSES], losses: &mut Losses) -> Taken {
-        self.presence.note_busy();
         let mut taken = Taken::default();
         let mut state = self.state.lock();
         if lists[Class::Urgent as usize].is_empty() && !state.losses.is_empty() {
@@ -137,38 +138,24 @@ impl<T> Mail<T> {
             queue.counts = Counts::default();
             taken.refused.append(&mut queue.refused);
         }
-        // A lease follows what the core has read from its link before, which keeps the order.
-        if state.queue(Class::Urgent).inputs.is_empty() && state.queue(Class::Bulk).inputs.is_empty() {
-            taken.leases = mem::take(&mut state.leases);
+        taken.links = mem::take(&mut state.links);
+        if state.has_no_input() {
+            taken.is_stopped = state.is_stopped;
+            self.presence.note_no_mail();
         }
-        taken.is_stopped = state.is_stopped && state.has_no_input();
-        state.waker = None;
         taken
     }
 
-    /// Lets the next item wake the engine. Returns false if there is one already.
-    pub(super) fn begin_wait(&self, waker: &Waker) -> bool {
-        let mut state = self.state.lock();
-        let is_empty = state.has_no_input() && state.leases.is_empty() && !state.is_stopped;
-        if is_empty {
-            state.waker = Some(waker.clone());
-            self.presence.note_waiting();
-        }
-        is_empty
-    }
-
-    /// The engine has stopped waiting. This saves other threads a needless wake-up.
-    pub(super) fn end_wait(&self) {
-        self.presence.note_busy();
-        self.state.lock().waker = None;
+    /// This waker ends each later wait of the engine.
+    pub(super) fn set_waker(&self, waker: Waker) {
+        let _former = mem::replace(&mut self.state.lock().waker, waker);
     }
 
     /// Drops the items, and all later ones.
     pub(super) fn close(&self) {
         let mut state = self.state.lock();
         state.is_closed = true;
-        let items =
-            (state.queues.each_mut().map(|queue| mem::take(&mut queue.inputs)), mem::take(&mut state.leases));
+        let items = state.queues.each_mut().map(|queue| mem::take(&mut queue.inputs));
         // Dropping an item may run the application's code, or send a refusal.
         drop(state);
         drop(items);
@@ -181,7 +168,7 @@ impl<T> Mail<T> {
             return Err(value);
         }
         let result = add(&mut state, value);
-        let waker = state.waker.take();
+        let waker = self.presence.note_mail().then(|| state.waker.clone());
         drop(state);
         if let Some(waker) = waker {
             waker.wake();
@@ -240,6 +227,28 @@ impl<T: Send + 'static> ReadsLinks for Mail<T> {
         &self.presence
     }
 
+    fn post_link(&self, link: &Arc<Inlet>) {
+        let _ = self.post(Arc::downgrade(link), |state, link| {
+            state.links.retain(|other| other.strong_count() > 0 && !other.ptr_eq(&link));
+            state.links.push(link);
+        });
+    }
+
+    fn post_request(&self, from: MemberId, priority: Priority, body: Bytes, responder: Responder) {
+        let bytes = body.len();
+        // A request that is returned is dropped after the lock, which refuses it.
+        let _ = self.post(Input::Request { from, body, responder }, |state, request| {
+            let queue = state.queue(priority.into());
+            if queue.counts.request_bytes >= BYTES_MAX {
+                return Some(request);
+            }
+            queue.counts.request_bytes += bytes;
+            queue.counts.bytes += bytes;
+            queue.inputs.push_back(request);
+            None
+        });
+    }
+
     fn post_loss(&self, peer: MemberId, priority: Priority, report: LossReport) {
         let _ = self.post(report, |state, report| {
             state.losses.insert((peer, priority), report);
@@ -253,21 +262,6 @@ impl<T: Send + 'static> ReadsLinks for Mail<T> {
 
     fn report_stopped(&self) {
         let _ = self.post((), |state, ()| state.is_stopped = true);
-    }
-}
-
-impl<T: Send + 'static> PeerRequests for Mail<T> {
-    fn serve(&self, from: MemberId, body: Bytes, responder: Responder) {
-        // A dropped request is refused.
-        let request = Input::Request { from, body, responder };
-        let _ = self.post(request, |state, request| state.queue(Class::Urgent).inputs.push_back(request));
-    }
-}
-
-impl<T: Send + 'static> LinkRuntime for Mail<T> {
-    fn spawn(&self, link: LinkReader) {
-        // A dropped lease returns to its core.
-        let _ = self.post(link, |state, link| state.leases.push(link));
     }
 }
 

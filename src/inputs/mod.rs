@@ -3,20 +3,20 @@
 //!
 //! ```text
 //!   other threads --> InputSender --> mail --+
-//!   core: leases, events, and messages ------+--> Intake --> receive --> engine --> Peers::try_send
-//!   sockets of the leased links -------------+                  '-- no input is left --> Peers::flush
+//!   core: events, links, and messages -------+--> Intake --> receive --> engine --> Peers::try_send
+//!   sockets of the links --------------------+                  '-- no input is left --> Peers::flush
 //! ```
 //!
 //! The core still dials, accepts, sends heartbeats and writes what a full socket refuses. It also reads a link while faults are
 //! injected, or while the engine is busy elsewhere. `thread.rs` and `task.rs` differ only in how they wait.
 
 pub(crate) mod intake;
+mod links;
 mod mail;
 mod peers;
 #[cfg(feature = "tokio")]
 pub(crate) mod task;
 mod thread;
-mod yields;
 
 use bytes::Bytes;
 

@@ -1,23 +1,19 @@
 //! The sending end of an engine that reads its links itself, and the list of streams that it has not flushed.
 
+use std::collections::VecDeque;
 use std::fmt;
-use std::mem;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::task::Waker;
 
 use bytes::Bytes;
-use smallvec::SmallVec;
 
 use crate::engine::SendError;
 use crate::id::MemberId;
 use crate::proto::codec::StreamKind;
-use crate::proto::frame::Frame;
 use crate::raftpb::Priority;
 use crate::shared::peer::PeerShared;
 use crate::shared::send::SendCall;
-use crate::shared::stream::Outgoing;
-use crate::sync::Mutex;
+use crate::sync::{Mutex, Presence};
 use crate::transport::{Transport, UntilUp, send_result};
 
 /// Sends an engine's messages. Clones refer to the same transport, and any thread or task may use them.
@@ -31,36 +27,22 @@ pub struct Peers {
     shared: Arc<Shared>,
 }
 
-#[derive(Default)]
 struct Shared {
     unflushed: Mutex<Unflushed>,
-    /// A message has joined the unflushed ones of its stream.
-    has_gathered: AtomicBool,
+    presence: Arc<Presence>,
 }
 
 #[derive(Default)]
 struct Unflushed {
     /// Each stream is here at most once.
-    streams: SmallVec<[(Arc<PeerShared>, StreamKind); 8]>,
-    flusher: Flusher,
-}
-
-/// Who flushes the next message.
-#[derive(Default)]
-pub(crate) enum Flusher {
-    /// The engine is running, and flushes when its input has drained.
-    #[default]
-    Engine,
-    /// The engine's thread sleeps, so the sender is another thread.
-    Sender,
-    /// A task that sleeps. It runs when the sender's task has yielded.
-    #[cfg_attr(not(feature = "tokio"), allow(dead_code, reason = "only `TokioInputs` has such a task"))]
-    Task(Waker),
+    streams: VecDeque<(Arc<PeerShared>, StreamKind)>,
+    /// The number of the last task that was started to flush, and its waker. It runs when the sender's task has yielded.
+    flusher: Option<(u64, Waker)>,
 }
 
 impl Peers {
-    pub(super) fn new(transport: Transport) -> Self {
-        Self { transport, shared: Arc::default() }
+    pub(super) fn new(transport: Transport, presence: Arc<Presence>) -> Self {
+        Self { transport, shared: Arc::new(Shared { unflushed: Mutex::default(), presence }) }
     }
 
     /// The transport: it adds and removes peers, sends requests, injects faults, has the metrics, and stops.
@@ -83,8 +65,7 @@ impl Peers {
         bytes: impl Into<Bytes>,
     ) -> Result<(), SendError> {
         let peer = self.transport.shared.peer(to.into()).ok_or(SendError::UnknownPeer)?;
-        let call = SendCall::of_engine(&self.transport.shared);
-        self.send_with(call, &peer, priority.into(), &mut Frame::Bytes(priority.into(), bytes.into()))
+        self.send_to(&peer, priority.into(), &mut bytes.into(), false)
     }
 
     /// Like [`Peers::try_send`], but waits while the queue is full. It works on any runtime. If the future is dropped, the message
@@ -101,111 +82,77 @@ impl Peers {
         bytes: impl Into<Bytes>,
     ) -> Result<(), SendError> {
         let to = to.into();
-        let frame = Frame::Bytes(priority.into(), bytes.into());
-        while let Some(room) = self.send_or_wait(to, priority.into(), &frame)? {
-            // If the wait fails, the next attempt returns the reason.
-            let _ = room.await;
-        }
-        Ok(())
-    }
-
-    /// Returns the wait for room if the queue is full.
-    fn send_or_wait(
-        &self,
-        to: MemberId,
-        kind: StreamKind,
-        frame: &Frame,
-    ) -> Result<Option<UntilUp>, SendError> {
-        let peer = self.transport.shared.peer(to).ok_or(SendError::UnknownPeer)?;
-        let call = SendCall::of_engine(&self.transport.shared).that_retries();
-        match self.send_with(call, &peer, kind, frame) {
-            Err(SendError::Full) => Ok(Some(UntilUp::room(&peer, kind))),
-            result => result.map(|()| None),
+        let bytes = bytes.into();
+        loop {
+            let peer = self.transport.shared.peer(to).ok_or(SendError::UnknownPeer)?;
+            match self.send_to(&peer, priority.into(), &mut bytes.clone(), true) {
+                // If the wait fails, the next attempt returns the reason.
+                Err(SendError::Full) => _ = UntilUp::room(&peer, priority.into()).await,
+                result => return result,
+            }
         }
     }
 
-    #[inline]
-    fn send_with(
+    /// With `retries` the caller sends the message again if the queue is full.
+    fn send_to(
         &self,
-        call: SendCall<'_>,
         peer: &Arc<PeerShared>,
         kind: StreamKind,
-        message: impl Outgoing,
+        bytes: &mut Bytes,
+        retries: bool,
     ) -> Result<(), SendError> {
-        let result = send_result(call.send_frame(peer, message), peer, kind);
+        let call = SendCall::of_engine(&self.transport.shared).that_retries(retries);
+        let result = send_result(call.send_frame(peer, (kind, bytes)), peer, kind);
         match result {
             Ok(()) if peer.sender(kind).mark_unflushed() => self.list(peer, kind),
-            Ok(()) => self.shared.has_gathered.store(true, Relaxed),
             Err(SendError::Full) => self.transport.shared.ask_for_room(peer, kind),
-            Err(_) => {}
+            _ => {}
         }
         result
     }
 
     fn list(&self, peer: &Arc<PeerShared>, kind: StreamKind) {
         let mut unflushed = self.shared.unflushed.lock();
-        unflushed.streams.push((Arc::clone(peer), kind));
-        let flusher = match unflushed.flusher {
-            Flusher::Sender => Flusher::Sender,
-            Flusher::Engine | Flusher::Task(_) => mem::take(&mut unflushed.flusher),
-        };
-        drop(unflushed);
-        match flusher {
-            Flusher::Engine => {}
-            Flusher::Sender => self.flush(),
-            Flusher::Task(waker) => waker.wake(),
+        unflushed.streams.push_back((Arc::clone(peer), kind));
+        match &unflushed.flusher {
+            Some((_, waker)) if unflushed.streams.len() == 1 => waker.wake_by_ref(),
+            // A thread flushes after it has begun to wait, so this is another thread.
+            None if self.shared.presence.is_waiting() => {
+                drop(unflushed);
+                self.flush();
+            }
+            _ => {}
         }
     }
 
-    /// Lets the task that flushes run, even if nothing was sent.
+    /// An earlier task may start late, and must not take the place of a later one.
     #[cfg(feature = "tokio")]
-    pub(super) fn wake_flusher(&self) {
-        let flusher = mem::take(&mut self.shared.unflushed.lock().flusher);
-        if let Flusher::Task(waker) = flusher {
-            waker.wake();
+    pub(super) fn set_flusher(&self, number: u64, waker: &Waker) {
+        let flusher = &mut self.shared.unflushed.lock().flusher;
+        if flusher.as_ref().is_none_or(|(last, _)| *last <= number) {
+            *flusher = Some((number, waker.clone()));
         }
-    }
-
-    /// True if the task that flushes has run since it was woken.
-    #[cfg(feature = "tokio")]
-    pub(super) fn has_flusher_run(&self) -> bool {
-        matches!(self.shared.unflushed.lock().flusher, Flusher::Task(_))
     }
 
     /// Writes what was sent, without blocking. Call this before the engine blocks elsewhere, as in `fsync`, so that the peers work
     /// meanwhile.
     pub fn flush(&self) {
-        let streams = mem::take(&mut self.shared.unflushed.lock().streams);
-        self.write(&streams);
+        self.write_listed();
     }
 
-    /// Like [`Peers::flush`]. `next` flushes the later messages.
-    pub(crate) fn flush_and_leave_to(&self, next: Flusher) {
-        let mut unflushed = self.shared.unflushed.lock();
-        let streams = mem::take(&mut unflushed.streams);
-        unflushed.flusher = next;
-        drop(unflushed);
-        self.write(&streams);
-    }
-
-    /// The engine's thread has woken up.
-    pub(crate) fn leave_to_engine(&self) {
-        self.shared.unflushed.lock().flusher = Flusher::Engine;
-    }
-
-    /// True if a message has joined the unflushed ones since the last call.
-    #[cfg(feature = "tokio")]
-    pub(super) fn take_has_gathered(&self) -> bool {
-        self.shared.has_gathered.swap(false, Relaxed)
-    }
-
-    pub(crate) fn has_unflushed(&self) -> bool {
-        !self.shared.unflushed.lock().streams.is_empty()
-    }
-
-    fn write(&self, streams: &[(Arc<PeerShared>, StreamKind)]) {
-        if !streams.is_empty() {
-            SendCall::of_engine(&self.transport.shared).flush(streams);
+    /// Writes the streams that are listed now. Returns true if other threads have listed more meanwhile.
+    pub(super) fn write_listed(&self) -> bool {
+        let mut limit = usize::MAX;
+        loop {
+            let mut unflushed = self.shared.unflushed.lock();
+            let Some((peer, kind)) = unflushed.streams.pop_front() else { return false };
+            let left = unflushed.streams.len();
+            drop(unflushed);
+            SendCall::of_engine(&self.transport.shared).flush(&peer, kind);
+            limit = left.min(limit - 1);
+            if limit == 0 {
+                return left > 0;
+            }
         }
     }
 }

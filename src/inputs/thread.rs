@@ -2,30 +2,21 @@
 
 use std::fmt;
 use std::io;
-use std::mem::{self, MaybeUninit};
+use std::mem;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::task::{Wake, Waker};
 use std::time::{Duration, Instant};
 
-use rustix::event::epoll::{self, CreateFlags, EventData, EventFlags};
-use rustix::event::{EventfdFlags, Timespec, eventfd};
+use rustix::event::epoll::{self, EventFlags};
+use rustix::event::{EventfdFlags, eventfd};
 
 use super::intake::Intake;
-use super::peers::Flusher;
-use super::yields::ThreadYields;
+use super::links::NO_LINK;
 use super::{Input, InputSender, Peers};
 use crate::config::Config;
 use crate::error::StartError;
-use crate::proto::stream::policy::ROUND_MAX;
-use crate::requests::LinkReader;
 use crate::runtime::clock;
-
-/// The events of one wait. Further ones come with the next.
-const EVENTS_MAX: usize = 64;
-
-/// The number in the events of the mail. The others have the number of their link.
-const MAIL: u64 = u64::MAX;
 
 /// A longer wait is made in parts, so that no kernel refuses its timeout.
 const WAIT_MAX: Duration = Duration::from_secs(3_600);
@@ -57,27 +48,21 @@ const WAIT_MAX: Duration = Duration::from_secs(3_600);
 /// # }
 /// ```
 pub struct Inputs<T = ()> {
-    intake: Intake<T>,
-    links: Links,
-    /// Makes the epoll return.
-    pub(crate) waker: Waker,
-    /// When the thread last wrote its streams and read its links.
-    round_began: Instant,
+    pub(crate) intake: Intake<T>,
     /// The last call has returned `None` for its deadline.
     has_timed_out: bool,
-    yields: ThreadYields,
-}
-
-struct Links {
-    epoll: OwnedFd,
-    /// By the number in their events.
-    readers: Vec<Option<LinkReader>>,
-    /// The links that are read next. They have had an event, or may have more to read without one.
-    readable: Vec<usize>,
 }
 
 /// Each write is an edge for the epoll, so the counter is never read.
 struct Bell(OwnedFd);
+
+impl Bell {
+    fn new(epoll: &OwnedFd) -> io::Result<Self> {
+        let bell = eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?;
+        epoll::add(epoll, &bell, NO_LINK, EventFlags::IN | EventFlags::ET)?;
+        Ok(Self(bell))
+    }
+}
 
 impl Wake for Bell {
     fn wake(self: Arc<Self>) {
@@ -96,12 +81,9 @@ impl<T: Send + 'static> Inputs<T> {
     }
 
     pub(crate) fn new(intake: Intake<T>) -> Result<(Peers, Self), StartError> {
-        let (links, bell) = Links::new().map_err(StartError::System)?;
-        let peers = intake.peers.clone();
-        let waker = Waker::from(Arc::new(bell));
-        let now = clock::now();
-        let yields = ThreadYields::new(now);
-        Ok((peers, Self { intake, links, waker, round_began: now, has_timed_out: false, yields }))
+        let bell = Bell::new(&intake.links.epoll).map_err(StartError::System)?;
+        intake.set_waker(Waker::from(Arc::new(bell)));
+        Ok((intake.peers.clone(), Self { intake, has_timed_out: false }))
     }
 }
 
@@ -120,127 +102,61 @@ impl<T> Inputs<T> {
         let deadline = deadline.into();
         let mut now = clock::now();
         loop {
-            let left = deadline.map_or(WAIT_MAX, |at| at.saturating_duration_since(now));
-            if left.is_zero() && !mem::replace(&mut self.has_timed_out, true) {
+            let is_late = deadline.is_some_and(|at| now >= at);
+            if is_late && !mem::replace(&mut self.has_timed_out, true) {
                 return None;
             }
-            let input = self.next(now, left.is_zero());
-            if input.is_some() {
+            if self.look(now, is_late) {
                 self.has_timed_out = false;
-                self.yields.handle_input();
-                return input;
+                return self.intake.next();
             }
-            if left.is_zero() {
+            if is_late {
                 self.intake.peers.flush();
                 return None;
             }
-            if self.yields.should_yield(now) {
-                self.yield_cpu();
-            } else {
-                self.wait(self.begin_wait().then_some(left.min(WAIT_MAX)));
-            }
-            now = self.round_began;
+            let left = deadline.map_or(WAIT_MAX, |at| at.saturating_duration_since(now).min(WAIT_MAX));
+            now = self.wait(if self.begin_wait() { left } else { Duration::ZERO });
         }
     }
 
     /// Returns an input that has arrived, for an engine that collects a batch. It neither waits nor flushes.
     pub fn try_receive(&mut self) -> Option<Input<T>> {
-        self.next(clock::now(), true)
+        self.look(clock::now(), false);
+        self.intake.try_next()
     }
 
-    /// `is_thorough` is true if no wait follows, which would find what the sockets have.
+    /// Returns true if input is ready. `is_thorough` is true if no wait follows, which would find what the sockets have.
     #[inline]
-    pub(crate) fn next(&mut self, now: Instant, is_thorough: bool) -> Option<Input<T>> {
-        let is_round_over = now.saturating_duration_since(self.round_began) >= ROUND_MAX;
-        if is_round_over && self.intake.peers.has_unflushed() {
+    pub(crate) fn look(&mut self, now: Instant, is_thorough: bool) -> bool {
+        let is_round_over = self.intake.is_round_over(now);
+        if is_round_over {
+            self.intake.begin_round(now);
             self.intake.peers.flush();
+        } else if self.intake.has_ready() {
+            return true;
         }
-        if is_round_over || !self.intake.has_ready() {
-            self.intake.take_mail(|link| self.links.add(link));
-            // The links get their turn, however much mail there is.
-            if is_round_over || is_thorough && !self.intake.has_ready() {
-                self.round_began = now;
-                self.links.poll(Duration::ZERO);
-            }
-            self.links.read(&mut self.intake);
+        // The links get their turn, however much mail there is.
+        if is_round_over || is_thorough {
+            self.intake.links.poll(Duration::ZERO);
         }
-        self.intake.next()
-    }
-
-    /// The input has drained: writes what was sent, and lets other threads run.
-    fn yield_cpu(&mut self) {
-        self.intake.peers.flush();
-        let began = clock::now();
-        std::thread::yield_now();
-        self.links.poll(Duration::ZERO);
-        self.round_began = clock::now();
-        self.yields.handle_yield(began, self.round_began);
+        self.intake.look(now);
+        self.intake.has_ready()
     }
 
     /// The input has drained: writes what was sent. Returns true if the thread may sleep, and its mail then wakes it.
     pub(crate) fn begin_wait(&self) -> bool {
-        self.intake.peers.flush_and_leave_to(Flusher::Sender);
-        self.links.readable.is_empty() && self.intake.begin_wait(&self.waker)
+        let may_sleep = self.intake.begin_wait();
+        self.intake.peers.flush();
+        may_sleep
     }
 
-    /// Sleeps until there may be input, if `timeout` is not `None`, and notes which links have data.
-    pub(crate) fn wait(&mut self, timeout: Option<Duration>) {
-        self.links.poll(timeout.unwrap_or_default());
-        if timeout.is_some() {
-            self.intake.end_wait();
-        }
-        self.intake.peers.leave_to_engine();
-        self.round_began = clock::now();
-    }
-}
-
-impl Links {
-    fn new() -> io::Result<(Self, Bell)> {
-        let epoll = epoll::create(CreateFlags::CLOEXEC)?;
-        let bell = eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?;
-        epoll::add(&epoll, &bell, EventData::new_u64(MAIL), EventFlags::IN | EventFlags::ET)?;
-        Ok((Self { epoll, readers: Vec::new(), readable: Vec::new() }, Bell(bell)))
-    }
-
-    /// If the kernel refuses the link, it is dropped, and its core reads it.
-    fn add(&mut self, link: LinkReader) {
-        let number = self.readers.iter().position(Option::is_none).unwrap_or(self.readers.len());
-        if epoll::add(&self.epoll, &link, EventData::new_u64(number as u64), EventFlags::IN).is_err() {
-            return;
-        }
-        if number == self.readers.len() {
-            self.readers.push(None);
-        }
-        self.readers[number] = Some(link);
-        self.readable.push(number);
-    }
-
-    /// Waits for at most `timeout`, and notes which links have data.
-    fn poll(&mut self, timeout: Duration) {
-        let timeout = Timespec { tv_sec: timeout.as_secs() as i64, tv_nsec: timeout.subsec_nanos().into() };
-        let mut events = [MaybeUninit::uninit(); EVENTS_MAX];
-        // A signal ends the wait with an error, and the caller waits again.
-        let Ok((events, _)) = epoll::wait(&self.epoll, &mut events, Some(&timeout)) else { return };
-        for event in events {
-            let number = { event.data }.u64();
-            if number != MAIL && !self.readable.contains(&(number as usize)) {
-                self.readable.push(number as usize);
-            }
-        }
-    }
-
-    /// Reads each readable link once.
-    fn read<T>(&mut self, intake: &mut Intake<T>) {
-        self.readable.retain(|&number| {
-            let Some(link) = &mut self.readers[number] else { return false };
-            let Ok(has_more) = intake.read(link) else {
-                // The core has the socket open too, so closing ours would leave it in the epoll.
-                let _ = epoll::delete(&self.epoll, &*link);
-                self.readers[number] = None;
-                return false;
-            };
-            has_more
-        });
+    /// Sleeps until there may be input, and notes which links have data. Returns the time.
+    pub(crate) fn wait(&mut self, timeout: Duration) -> Instant {
+        self.intake.links.poll(timeout);
+        self.intake.end_wait();
+        let now = clock::now();
+        self.intake.begin_round(now);
+        now
     }
 }
 

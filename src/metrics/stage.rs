@@ -5,7 +5,7 @@
 //!   kernel -----> read --received--> decoder --handed over--> application   receiver
 //! ```
 //!
-//! A batch is recorded with one clock reading and one addition.
+//! A batch is recorded with one addition. A busy stream times only a sample of its batches.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -67,6 +67,7 @@ impl Stages {
     }
 
     /// Records a number of messages that took this long.
+    #[inline]
     pub fn record(&self, stage: Stage, took: Duration, messages: usize) {
         self.0[stage as usize][bucket(took)].fetch_add(messages as u64, Ordering::Relaxed);
     }
@@ -84,8 +85,9 @@ impl Default for Stages {
     }
 }
 
+#[inline]
 fn bucket(took: Duration) -> usize {
-    let nanos = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX);
+    let nanos = took.as_secs().min(u32::MAX.into()) * 1_000_000_000 + u64::from(took.subsec_nanos());
     let units = (nanos.min((1 << LONGEST_SHIFT) - 1)) >> UNIT_SHIFT;
     // Buckets below 2 * PARTS are one unit wide. Above, the width doubles with each power of two.
     let shift = (units | (PARTS as u64)).ilog2() - PARTS_SHIFT;

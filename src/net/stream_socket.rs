@@ -58,9 +58,13 @@ impl StreamSocket {
         self.compresses || self.sealer.is_some()
     }
 
-    /// Returns the compressed or encrypted form of a chain that is not too long, which must then be sent.
-    pub(crate) fn seal(&mut self, chain: &Chain) -> io::Result<Option<Chain>> {
-        self.is_sealed().then(|| self.seal_front(chain, chain.len())).transpose()
+    /// Compresses or encrypts a chain that is not too long, which must then be sent.
+    #[inline]
+    pub(crate) fn seal(&mut self, chain: &mut Chain) -> io::Result<()> {
+        if self.is_sealed() {
+            *chain = self.seal_front(chain, chain.len())?;
+        }
+        Ok(())
     }
 
     /// Takes a piece from the front of a long chain, and returns its sealed form.
@@ -71,6 +75,7 @@ impl StreamSocket {
         Ok(Box::new(sealed))
     }
 
+    #[inline(never)]
     fn seal_front(&mut self, chain: &Chain, bytes: usize) -> io::Result<Chain> {
         let compressor = self.compressor.as_mut().filter(|_| self.compresses);
         let frame =
@@ -84,6 +89,7 @@ impl StreamSocket {
         Ok(sealed)
     }
 
+    #[inline]
     pub(crate) fn send_now(&self, chain: &Chain) -> io::Result<usize> {
         self.socket.view().send(chain)
     }
@@ -95,6 +101,7 @@ pub(crate) fn fits_direct_send(chain: &Chain) -> bool {
 }
 
 /// Receives available data without blocking; 0 bytes mean EOF. After a peek the data can be received again.
+#[inline]
 pub(crate) fn receive_now(
     socket: SocketView<'_>,
     opener: Option<&mut Opener>,

@@ -1,12 +1,7 @@
 //! A connection whose handshake is complete, as its reader sees it.
 
-use std::io;
-use std::ops::Range;
-
 use super::writer::Writing;
-use crate::buf::Block;
 use crate::net::conn::Conn;
-use crate::proto::codec::StreamKind;
 use crate::proto::http::body::BodyDecoder;
 use crate::proto::stream::Echo;
 use crate::rules::Rule;
@@ -30,22 +25,6 @@ pub(super) enum Incoming {
 }
 
 impl Established {
-    /// Reads into `range` of `block`; 0 bytes mean EOF.
-    pub(super) async fn read(
-        &mut self,
-        kind: StreamKind,
-        mut block: Block,
-        range: Range<usize>,
-    ) -> (io::Result<usize>, Block) {
-        // A drain may wait for those of other sockets, which the stream of heartbeats must not.
-        if kind == StreamKind::Msgapp
-            && let Some(read) = self.conn.drain(&mut block[range.clone()]).await
-        {
-            return (read, block);
-        }
-        self.conn.read_spinning(block, range).await
-    }
-
     /// True if this member has closed the connection. A link's writer has its own descriptor.
     pub(super) fn is_closed(&self) -> bool {
         let has_lost_writer = matches!(&self.incoming, Incoming::Link(_, writing) if !writing.is_current());

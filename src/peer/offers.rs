@@ -77,12 +77,20 @@ impl Offers {
         self.of_urgent.grant_credit(|| self.delivery.borrow().lists.urgent_cost());
     }
 
+    /// A read has returned `count` bytes; `all` is true if it has drained the socket.
+    #[inline]
+    pub(super) fn handle_read(&self, kind: StreamKind, now: Instant, count: usize, all: bool) {
+        self.delivery.borrow_mut().lists.handle_read(kind, now, count, all);
+    }
+
+    #[inline]
     fn held_until(&self, kind: StreamKind) -> Option<Instant> {
         let lists = &mut self.delivery.borrow_mut().lists;
         if lists.is_flowing(kind) { None } else { lists.held_until(kind, clock::now()) }
     }
 
     /// True while this stream must not be read. A paused peer's messages are read, to be rejected.
+    #[inline]
     pub(super) fn holds(&self, kind: StreamKind) -> bool {
         let has_credit = || {
             kind == StreamKind::Message
@@ -120,6 +128,7 @@ impl Offers {
 
     /// Every 100 ms: offers the messages of a stream that is read although they wait.
     pub(super) fn tick(self: &Rc<Self>) {
+        self.delivery.borrow_mut().tick();
         for kind in StreamKind::ALL {
             if self.held_until(kind).is_none() {
                 self.with_delivery(|delivery| delivery.offer_again(kind));

@@ -1,21 +1,30 @@
 //! Reads one connection until it closes, and decides when to close it.
 
-use std::cell::{Cell, RefCell, RefMut};
+use std::cell::{Cell, RefCell};
 use std::convert::Infallible;
 use std::io::ErrorKind;
+use std::ops::Range;
 use std::rc::Rc;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use super::context::PeerContext;
 use super::established::{Established, Incoming};
-use super::lessor::Lessor;
 use super::offers::Offers;
 use super::writer::Writer;
+use crate::buf::Block;
+use crate::net::conn::SocketHandle;
 use crate::proto::codec::{Batch, StreamKind};
 use crate::proto::status::Action;
-use crate::proto::stream::{ReadError, Step, StreamReader};
+use crate::proto::stream::{ReadError, Step};
+use crate::requests::LinkReader;
 use crate::rules::Rule;
+use crate::runtime::driver::Socket;
+use crate::shared::receive::inlet::{Driver, Inlet, ReceiveState, RuntimeLink};
 use crate::shared::receive::{Arrival, Receiver, Recipient, Signals};
+
+/// The core reads a link whose data an engine has left unread at so many ticks in a row.
+const UNREAD_TICKS_MAX: u8 = 2;
 
 /// A frame for which the process has no memory asks for it this often.
 const ROOM_INTERVAL: Duration = Duration::from_millis(10);
@@ -29,11 +38,23 @@ pub(super) struct ReadLoop {
     /// The writer for the opposite direction, which shares a link.
     writer: Rc<Writer>,
     offers: Rc<Offers>,
-    pub(super) lessor: Lessor,
-    /// Set while the core reads a connection.
-    receiver: RefCell<Option<Receiver>>,
+    /// Set while there is a connection.
+    connection: RefCell<Option<(Arc<Inlet>, Rc<SocketHandle>)>>,
+    /// How many heartbeats the connection had received when the application last stopped reading it.
+    returned_at: Cell<Option<u64>>,
+    /// The socket of the last [`LinkReader`], which may outlive its connection.
+    last_reader: RefCell<Weak<Socket>>,
     /// Set when a timeout has shut the connection down: the error that [`ReadLoop::read`] returns.
     timed_out: Cell<Option<ReadError>>,
+}
+
+/// What follows the decoding of the received bytes.
+enum Next {
+    Read(Block, Range<usize>),
+    /// The rest is decoded when the application has taken its messages, and other tasks have run.
+    Pause,
+    WaitForRoom,
+    Invite,
 }
 
 impl ReadLoop {
@@ -48,31 +69,69 @@ impl ReadLoop {
             kind,
             writer: Rc::clone(writer),
             offers: Rc::clone(offers),
-            lessor: Lessor::new(peer, offers, kind),
-            receiver: RefCell::default(),
+            connection: RefCell::default(),
+            returned_at: Cell::default(),
+            last_reader: RefCell::default(),
             timed_out: Cell::default(),
         }
     }
 
-    fn receiver(&self) -> RefMut<'_, Receiver> {
-        RefMut::map(self.receiver.borrow_mut(), |it| it.as_mut().expect("set while a connection is read"))
-    }
-
-    fn with_decoder<T>(&self, f: impl FnOnce(&mut StreamReader) -> T) -> T {
-        f(&mut self.receiver().decoder)
+    /// Calls `work`, unless there is no connection or the application is reading it right now.
+    fn with_state<T>(&self, work: impl FnOnce(&Inlet, &SocketHandle, &mut ReceiveState) -> T) -> Option<T> {
+        let connection = self.connection.borrow();
+        let (inlet, socket) = connection.as_ref()?;
+        if socket.is_shut_down() {
+            // The core does not wait for an application that ignores a closed link.
+            inlet.signal.raise();
+        }
+        inlet.state.try_lock().map(|mut state| work(inlet, socket, &mut state))
     }
 
     /// Every 100 ms. Returns true if the connection has timed out, and must be shut down.
     pub(super) fn tick(&self, now: Instant) -> bool {
-        let mut error = self.lessor.tick(now).then_some(ReadError::Silent);
-        if let Some(receiver) = &mut *self.receiver.borrow_mut() {
-            receiver.publish_counts();
-            error = receiver.decoder.handle_timeout(now).err().or(error);
-            if receiver.decoder.is_held() && self.peer.is_unheard(self.kind, now) {
-                error = Some(ReadError::Silent);
+        let error = self.with_state(|inlet, socket, state| {
+            state.receiver.publish_counts();
+            if state.driver != Driver::Core {
+                self.watch_application(inlet, socket, state, now);
+            }
+            let decoder = &mut state.receiver.decoder;
+            let is_unheard = decoder.is_held() && self.peer.is_unheard(self.kind, now);
+            if is_unheard { Some(ReadError::Silent) } else { decoder.handle_timeout(now).err() }
+        });
+        error.flatten().map(|error| self.time_out(error)).is_some()
+    }
+
+    /// Data that the application leaves unread are no silence. The core reads them for an engine.
+    fn watch_application(
+        &self,
+        inlet: &Inlet,
+        socket: &SocketHandle,
+        state: &mut ReceiveState,
+        now: Instant,
+    ) {
+        let transport = &self.peer.transport.shared;
+        let engine =
+            transport.application.reading_engine().filter(|_| Rule::CoreReadsForAbsentEngine.holds());
+        let Some(ticks) = state.unread_ticks.replace(0) else { return };
+        if engine.is_none() && now < state.receiver.decoder.poll_timeout() {
+            return;
+        }
+        let unread = socket.peek_now(&mut [0]).ok();
+        if unread > Some(0) {
+            state.receiver.decoder.handle_pause(now.saturating_duration_since(transport.epoch), now);
+        }
+        if let Some(engine) = engine.filter(|_| unread.is_some() || state.has_more) {
+            state.unread_ticks = Some(ticks + 1);
+            if ticks + 1 == UNREAD_TICKS_MAX {
+                engine.presence().note_absent();
+                inlet.leave_to_core(state, Ok(()));
             }
         }
-        error.map(|error| self.time_out(error)).is_some()
+    }
+
+    /// Makes the core the driver, unless the application is reading right now.
+    pub(super) fn take_over(&self) {
+        self.with_state(|inlet, _, state| inlet.leave_to_core(state, Ok(())));
     }
 
     /// The caller shuts the connection down.
@@ -83,10 +142,7 @@ impl ReadLoop {
 
     /// The core has not run for `pause`.
     pub(super) fn handle_pause(&self, pause: Duration, now: Instant) {
-        if let Some(receiver) = &mut *self.receiver.borrow_mut() {
-            receiver.decoder.handle_pause(pause, now);
-        }
-        self.lessor.handle_pause(pause, now);
+        self.with_state(|_, _, state| state.receiver.decoder.handle_pause(pause, now));
     }
 
     /// Reads a connection until it closes, and then calls `let_go`. Returns `None` after a panic of the application, which closes
@@ -97,22 +153,23 @@ impl ReadLoop {
             Incoming::Stream(body) => (Some(body.clone()), None),
             Incoming::Link(_, writing) => (None, Some(writing.clone())),
         };
-        let rest = std::mem::take(&mut from.rest);
-        self.receiver.replace(Some(Receiver::new(
-            &peer.transport.shared,
-            &peer.shared,
-            self.kind,
-            body,
-            &rest,
-        )));
-        drop(rest);
+        let transport = &peer.transport.shared;
+        let receiver =
+            Receiver::new(transport, &peer.shared, self.kind, body, &std::mem::take(&mut from.rest));
+        let reads_links =
+            transport.application.reading_engine().is_some() || transport.config.link_runtime.is_some();
+        let socket = (link.is_some() && reads_links).then(|| from.conn.duplicate().ok()).flatten();
+        let inlet = Inlet::new(receiver, socket);
+        self.connection.replace(Some((Arc::clone(&inlet), from.conn.socket())));
+        self.returned_at.set(None);
         self.timed_out.set(None);
         peer.note_reading(self.kind);
 
-        let ended = peer.transport.core.guarded(self.read_loop(&mut from, link.is_some())).await;
+        let ended = peer.transport.core.guarded(self.read_loop(&mut from, &inlet)).await;
         let ended = ended.and_then(|Err(error)| self.timed_out.take().or(error));
 
-        self.receiver.replace(None);
+        self.connection.replace(None);
+        drop(inlet);
         peer.note_read_to_end(self.kind, ended.as_ref());
         let_go();
         match link {
@@ -130,86 +187,161 @@ impl ReadLoop {
     async fn read_loop(
         &self,
         from: &mut Established,
-        is_link: bool,
+        inlet: &Arc<Inlet>,
     ) -> Result<Infallible, Option<ReadError>> {
-        let may_lend = is_link && self.peer.transport.shared.config.link_runtime.is_some();
-        self.lessor.begin_connection();
         // A link with credits gets its first grant.
         from.take_signals(Signals::default());
         self.offers.with_delivery(|_| ());
         // Messages of the last connection may still wait, and each new connection would add to them.
-        self.wait_for_application(from).await?;
+        self.wait_for_application(from, inlet).await?;
+        let mut next =
+            if self.should_invite(inlet, 0) { Next::Invite } else { self.decode(from, inlet, None)? };
         loop {
-            if may_lend && self.lessor.should_lend(self.with_decoder(|decoder| decoder.link_heartbeats())) {
-                let receiver = self.receiver.take().ok_or(None)?;
-                let receiver = Box::pin(self.lessor.lend(from, receiver)).await?;
-                self.receiver.replace(Some(receiver));
+            let mut read = None;
+            match next {
+                Next::Read(block, range) => {
+                    let room = range.len();
+                    let (count, block) =
+                        from.conn.read_stream(self.kind == StreamKind::Msgapp, block, range).await;
+                    read = Some((block, count.map_err(|error| ReadError::Connection(error.kind()))?, room));
+                }
+                Next::Pause => {
+                    self.wait_for_application(from, inlet).await?;
+                    self.peer.transport.core.next_turn().await;
+                }
+                Next::WaitForRoom => self.wait_for_room(from, inlet).await?,
+                Next::Invite => Box::pin(self.let_application_read(from, inlet)).await?,
             }
-            // The first call decodes what followed the response head.
-            let step = match self.decode(from) {
-                Err(ReadError::NoRoom) if Rule::FrameWaitsForRoom.holds() => self.wait_for_room(from).await?,
-                step => step?,
-            };
-            self.wait_for_application(from).await?;
-            if step == Step::More {
-                self.peer.transport.core.next_turn().await;
-                continue;
-            }
-            if self.peer.is_stopping() && !self.writer.is_closing() {
-                return Err(Some(ReadError::Eof));
-            }
-            let (block, range) = self.with_decoder(StreamReader::lend);
-            let room = range.len();
-            let (read, block) = from.read(self.kind, block, range).await;
-            let now = self.peer.transport.core.now();
-            let count = read.map_err(|error| ReadError::Connection(error.kind()))?;
-            self.with_decoder(|decoder| decoder.begin_read(now, block, count))?;
-            self.offers.with_delivery(|it| it.lists.handle_read(self.kind, now, count, count < room));
+            next = self.decode(from, inlet, read)?;
         }
     }
 
-    /// Decodes and delivers the received bytes, until the application leaves a message.
-    fn decode(&self, from: &mut Established) -> Result<Step, ReadError> {
+    /// Decodes and delivers the received bytes, until the application leaves a message. `read` has the block of a read, the number
+    /// of its new bytes, and the number that it had room for.
+    #[inline]
+    fn decode(
+        &self,
+        from: &mut Established,
+        inlet: &Inlet,
+        read: Option<(Block, usize, usize)>,
+    ) -> Result<Next, ReadError> {
         let context = &self.peer.transport;
+        let now = context.core.now();
+        let receiver = &mut inlet.state.lock().receiver;
+        if let Some((block, count, room)) = read {
+            receiver.decoder.begin_read(now, block, count)?;
+            self.offers.handle_read(self.kind, now, count, count < room);
+        }
         // All streams of a transport share one batch on a core: it is empty again before another task runs.
         let shared_batch = &context.batches[self.kind as usize];
-        let mut batch = shared_batch.take();
-        let mut recipient = OnCore { offers: &self.offers, from };
-        let step = self.receiver().decode(context.core.now(), &mut batch, &mut recipient);
-        shared_batch.replace(batch);
-        step
+        let mut batch = shared_batch.take().unwrap_or_default();
+        let step = receiver.decode(now, &mut batch, &mut OnCore { offers: &self.offers, from });
+        shared_batch.replace(Some(batch));
+        match step {
+            Ok(Step::Done) if !self.offers.holds(self.kind) => {}
+            Ok(_) => return Ok(Next::Pause),
+            Err(ReadError::NoRoom) if Rule::FrameWaitsForRoom.holds() => return Ok(Next::WaitForRoom),
+            Err(error) => return Err(error),
+        }
+        if self.peer.is_stopping() && !self.writer.is_closing() {
+            return Err(ReadError::Eof);
+        }
+        if self.should_invite(inlet, receiver.decoder.link_heartbeats()) {
+            return Ok(Next::Invite);
+        }
+        let (block, range) = receiver.decoder.lend();
+        Ok(Next::Read(block, range))
+    }
+
+    /// An engine reads whenever it is present, and a `LinkRuntime` when the link comes up and after each heartbeat.
+    #[inline]
+    fn should_invite(&self, inlet: &Inlet, heartbeats: u64) -> bool {
+        let Some(socket) = inlet.socket.as_ref().filter(|_| !inlet.needs_core()) else { return false };
+        if let Some(engine) = self.peer.transport.shared.application.reading_engine() {
+            let has_waiting = self.offers.with_delivery(|delivery| delivery.lists.left_of(self.kind) > 0);
+            return engine.presence().is_present() && !(has_waiting && Rule::EngineReadsAfterCore.holds());
+        }
+        // A stalled runtime must not be given one link after another.
+        let last_reader = self.last_reader.borrow();
+        let has_reader =
+            last_reader.strong_count() > usize::from(last_reader.as_ptr() == Arc::as_ptr(socket));
+        self.returned_at.get() != Some(heartbeats) && !has_reader
+    }
+
+    /// Handles the news of the application's thread, until the core is the driver again or the link is closed.
+    async fn let_application_read(
+        &self,
+        from: &mut Established,
+        inlet: &Arc<Inlet>,
+    ) -> Result<(), Option<ReadError>> {
+        let transport = &self.peer.transport.shared;
+        let handle = from.conn.socket();
+        inlet.invite(handle.replace_opener(None));
+        if let Some(engine) = transport.application.reading_engine() {
+            engine.post_link(inlet);
+        } else if let Some((runtime, socket)) =
+            transport.config.link_runtime.as_ref().zip(inlet.socket.clone())
+        {
+            self.last_reader.replace(Arc::downgrade(&socket));
+            runtime.spawn(LinkReader::new(RuntimeLink {
+                inlet: Arc::downgrade(inlet),
+                socket,
+                peer: inlet.peer.id,
+            }));
+        }
+        loop {
+            inlet.signal.raised().await;
+            let news = inlet.take_news();
+            if let Some(signals) = news.signals {
+                from.take_signals(signals);
+            }
+            // This also grants the credit that the signals allow.
+            self.offers.with_delivery(|delivery| {
+                if let Some((arrival, mut batch)) = news.for_core {
+                    delivery.receive(arrival, &mut batch);
+                }
+            });
+            if let Some(result) = news.end {
+                let mut state = inlet.state.lock();
+                handle.replace_opener(state.opener.take());
+                self.returned_at.set(Some(state.receiver.decoder.link_heartbeats()));
+                return result;
+            }
+            if handle.is_shut_down() {
+                return Err(Some(ReadError::Eof));
+            }
+        }
     }
 
     /// Stops reading while the waiting lists hold the stream. No read is in flight meanwhile, so that a stop or a pause can end the
     /// wait at any time. The error stands for a panic of the application.
-    async fn wait_for_application(&self, from: &Established) -> Result<(), Option<ReadError>> {
+    async fn wait_for_application(&self, from: &Established, inlet: &Inlet) -> Result<(), Option<ReadError>> {
         if !self.offers.holds(self.kind) {
             return Ok(());
         }
-        let core = &self.peer.transport.core;
-        core.count(|stats| stats.host_full_waits += 1);
-        self.with_decoder(|decoder| decoder.hold(core.now()));
-        let has_returned = self.offers.wait_for_application(self.kind, || from.is_closed()).await;
-        self.with_decoder(|decoder| decoder.resume(core.now()));
-        if !has_returned {
+        self.peer.transport.core.count(|stats| stats.host_full_waits += 1);
+        if !self.hold(inlet, self.offers.wait_for_application(self.kind, || from.is_closed())).await {
             return Err(None);
         }
         if self.offers.holds(self.kind) { Err(Some(CLOSED_UNREAD)) } else { Ok(()) }
     }
 
-    /// Does not read while another connection has the memory for large frames. Returns the result of the next decoding.
-    async fn wait_for_room(&self, from: &mut Established) -> Result<Step, ReadError> {
+    /// Does not read for a while, because another connection has the memory for large frames.
+    async fn wait_for_room(&self, from: &Established, inlet: &Inlet) -> Result<(), ReadError> {
         let peer = &self.peer;
-        let core = &peer.transport.core;
-        self.with_decoder(|decoder| decoder.hold(core.now()));
-        let mut step = Err(ReadError::NoRoom);
-        while step == Err(ReadError::NoRoom) {
-            let is_over = || peer.is_stopping() || from.is_closed();
-            peer.waits.unless(is_over, core.sleep(ROOM_INTERVAL)).await.ok_or(CLOSED_UNREAD)?;
-            step = self.decode(from);
-        }
-        self.with_decoder(|decoder| decoder.resume(core.now()));
-        step
+        let is_over = || peer.is_stopping() || from.is_closed();
+        self.hold(inlet, peer.waits.unless(is_over, peer.transport.core.sleep(ROOM_INTERVAL)))
+            .await
+            .ok_or(CLOSED_UNREAD)
+    }
+
+    /// The time of this wait does not count as the peer's silence.
+    async fn hold<T>(&self, inlet: &Inlet, wait: impl Future<Output = T>) -> T {
+        let core = &self.peer.transport.core;
+        inlet.state.lock().receiver.decoder.hold(core.now());
+        let result = wait.await;
+        inlet.state.lock().receiver.decoder.resume(core.now());
+        result
     }
 }
 
@@ -225,6 +357,7 @@ impl Recipient for OnCore<'_> {
     }
 
     /// One read may bring more messages than may wait for the application, so decoding stops as soon as any does.
+    #[inline]
     fn deliver(&mut self, arrival: Arrival, batch: &mut Batch) -> bool {
         self.offers.with_delivery(|delivery| {
             delivery.receive(arrival, batch);

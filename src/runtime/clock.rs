@@ -1,4 +1,4 @@
-//! The clocks, and the time at which a sender runs.
+//! The clocks.
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -25,20 +25,6 @@ pub(crate) fn preemptions() -> u64 {
         return count;
     }
     super::driver::count_preemptions()
-}
-
-/// The time at which a sender runs, and whether it runs on a core.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Moment {
-    pub(crate) now: Instant,
-    pub(crate) is_on_core: bool,
-}
-
-impl Moment {
-    /// The exact time. On a core `now` may be a turn old; an application thread has just read it.
-    pub(crate) fn precise(self) -> Instant {
-        if self.is_on_core { now() } else { self.now }
-    }
 }
 
 pub(crate) fn now_unix_s() -> u64 {

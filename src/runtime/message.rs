@@ -37,8 +37,8 @@ pub(crate) enum Dirty {
     Drops,
     /// The received messages that wait, for which the application has room now.
     Waiting,
-    /// A link that an engine reads, and that the core must take back.
-    Lease(StreamKind),
+    /// A link that the core must read, because its engine may be waiting for a response.
+    Unread(StreamKind),
 }
 
 pub(crate) struct CoreShared {

@@ -42,11 +42,15 @@ impl Pollers {
     }
 
     /// Starts a round: wakes all tasks that wait for one.
+    #[inline]
     pub(crate) fn wake(&self) {
-        let mut waiting = self.waiting.borrow_mut();
-        if waiting.is_empty() {
-            return;
+        if !self.waiting.borrow().is_empty() {
+            self.wake_waiting();
         }
+    }
+
+    fn wake_waiting(&self) {
+        let mut waiting = self.waiting.borrow_mut();
         self.rounds.set(self.rounds.get() + 1);
         for poller in waiting.drain(..) {
             poller.wake();

@@ -257,11 +257,15 @@ impl Endpoint {
     fn recipient(&self, message: &mut Message) -> Result<Recipient, Refusal> {
         let shared = &self.shared;
         let Some((id, of_replica)) = message.take_from_group() else {
-            return Ok(Recipient { raft: Arc::clone(&shared.raft), id: shared.config.id, is_group: false });
+            let raft = shared
+                .application
+                .raft()
+                .ok_or_else(|| Refusal::SnapshotProcess("an engine takes no snapshots".to_owned()))?;
+            return Ok(Recipient { raft: Arc::clone(raft), id: shared.config.id, is_group: false });
         };
         *message = of_replica;
         let Some(group) = shared.groups.get(id) else {
-            shared.raft.unknown_group(id, message);
+            shared.application.raft().inspect(|raft| raft.unknown_group(id, message));
             return Err(Refusal::SnapshotProcess(format!("group {} is not open", id.0)));
         };
         Ok(Recipient { raft: Arc::clone(&group.raft), id: group.replica, is_group: true })

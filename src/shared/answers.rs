@@ -56,15 +56,14 @@ impl Answers {
 impl TransportShared {
     /// Checks for the ack of the timed append. This may call the observer.
     #[inline]
-    pub(crate) fn note_received(&self, peer: &PeerShared, message: &Message) {
+    pub(crate) fn note_received(&self, peer: &PeerShared, message: &Message, now: Instant) {
         if peer.answers.filter().passes_received(message) {
-            self.note_answer(peer, message);
+            self.note_answer(peer, message, now);
         }
     }
 
     #[inline(never)]
-    fn note_answer(&self, peer: &PeerShared, message: &Message) {
-        let now = clock::now();
+    fn note_answer(&self, peer: &PeerShared, message: &Message, now: Instant) {
         let Some(answer) = peer.answers.with_timer(|timer| timer.handle_received(now, message)) else {
             return;
         };

@@ -1,15 +1,62 @@
-//! What the transport knows of an engine that reads its links itself.
+//! Who gets what a transport receives.
 
-use std::sync::atomic::{AtomicU8, Ordering::Relaxed};
+use std::sync::Arc;
+
+use bytes::Bytes;
 
 use super::account::LossReport;
+use super::receive::inlet::Inlet;
 use crate::engine::Engine;
 use crate::id::MemberId;
+use crate::raft::Raft;
 use crate::raftpb::Priority;
+use crate::requests::Responder;
+use crate::sync::Presence;
 
-/// Such an engine. It gets messages through [`Engine::receive`] only while a core reads the link.
+pub(crate) enum Application {
+    Raft(Arc<dyn Raft>),
+    Engine(Arc<dyn Engine>),
+    ReadingEngine(Arc<dyn ReadsLinks>),
+}
+
+impl Application {
+    #[inline]
+    pub(crate) const fn raft(&self) -> Option<&Arc<dyn Raft>> {
+        if let Self::Raft(raft) = self { Some(raft) } else { None }
+    }
+
+    #[inline]
+    pub(crate) const fn is_engine(&self) -> bool {
+        self.raft().is_none()
+    }
+
+    #[inline]
+    pub(crate) fn engine(&self) -> Option<&dyn Engine> {
+        match self {
+            Self::Raft(_) => None,
+            Self::Engine(engine) => Some(&**engine),
+            Self::ReadingEngine(engine) => Some(&**engine),
+        }
+    }
+
+    #[inline]
+    pub(crate) fn reading_engine(&self) -> Option<&dyn ReadsLinks> {
+        if let Self::ReadingEngine(engine) = self { Some(&**engine) } else { None }
+    }
+
+    pub(crate) fn is_id_removed(&self, id: MemberId) -> bool {
+        self.raft().is_some_and(|raft| raft.is_id_removed(id))
+    }
+}
+
+/// An engine that reads its links itself. It gets messages through [`Engine::receive`] only while a core reads the link.
 pub(crate) trait ReadsLinks: Engine {
     fn presence(&self) -> &Presence;
+
+    /// The engine reads this link from now on.
+    fn post_link(&self, link: &Arc<Inlet>);
+
+    fn post_request(&self, from: MemberId, priority: Priority, body: Bytes, responder: Responder);
 
     /// Takes the place of [`Engine::report_loss`]. The report is marked when the engine takes that input.
     fn post_loss(&self, peer: MemberId, priority: Priority, report: LossReport);
@@ -18,38 +65,4 @@ pub(crate) trait ReadsLinks: Engine {
     fn report_room(&self, peer: MemberId, priority: Priority);
 
     fn report_stopped(&self);
-}
-
-/// Whether the engine will read a link soon. This is only a hint: it decides who reads, and never what arrives.
-#[derive(Debug, Default)]
-pub(crate) struct Presence(AtomicU8);
-
-/// The engine is busy elsewhere, and has not looked for input since. It gets no lease.
-const ABSENT: u8 = 0;
-/// The engine handles input.
-const BUSY: u8 = 1;
-const WAITING: u8 = 2;
-
-impl Presence {
-    pub(crate) fn note_busy(&self) {
-        self.0.store(BUSY, Relaxed);
-    }
-
-    pub(crate) fn note_waiting(&self) {
-        self.0.store(WAITING, Relaxed);
-    }
-
-    /// The engine has left a link unread.
-    pub(crate) fn note_absent(&self) {
-        self.0.store(ABSENT, Relaxed);
-    }
-
-    /// A request is sent. Returns true if the engine may be the one that waits for the response, which the core must then read.
-    pub(crate) fn note_request(&self) -> bool {
-        self.0.compare_exchange(BUSY, ABSENT, Relaxed, Relaxed) != Err(WAITING)
-    }
-
-    pub(crate) fn is_present(&self) -> bool {
-        self.0.load(Relaxed) != ABSENT
-    }
 }

@@ -13,6 +13,8 @@ mod mailbox;
 mod owner_lock;
 #[cfg(not(all(test, loom)))]
 mod pin;
+#[cfg(feature = "io")]
+mod presence;
 mod queue_budget;
 mod rank;
 mod send_queue;
@@ -31,6 +33,8 @@ pub(crate) use owner_lock::{OwnerLock, OwnerLockGuard};
 pub(crate) use pin::available_cpus_from_here;
 #[cfg(not(all(test, loom)))]
 pub use pin::{PinError, available_cpus, pin_current_thread, unpin_current_thread};
+#[cfg(feature = "io")]
+pub(crate) use presence::Presence;
 pub use queue_budget::{QueueBudget, SHARED_BYTES_MIN, Weighed};
 pub use rank::Rank;
 pub use send_queue::{Pushed, QueueLimits, Refused, Release, SPARE_ITEMS, SendQueue, SendQueueGuard};

@@ -28,6 +28,7 @@ impl<T> OwnerLock<T> {
     }
 
     /// For other threads: `None` if the value is locked or the owner waits for it.
+    #[inline]
     pub(crate) fn try_lock(&self) -> Option<OwnerLockGuard<'_, T>> {
         if self.wanted.load(Ordering::Relaxed) { None } else { self.take() }
     }
@@ -54,6 +55,7 @@ impl<T> OwnerLock<T> {
         self.wanted.load(Ordering::Relaxed)
     }
 
+    #[inline]
     fn take(&self) -> Option<OwnerLockGuard<'_, T>> {
         self.value.try_lock().map(|value| OwnerLockGuard { wanted: &self.wanted, value })
     }
@@ -61,6 +63,7 @@ impl<T> OwnerLock<T> {
 
 impl<T> OwnerLockGuard<'_, T> {
     /// Unlocks the value; true if the owner waits for it and must be notified.
+    #[inline]
     pub(crate) fn leave(self) -> bool {
         let Self { wanted, value } = self;
         drop(value);

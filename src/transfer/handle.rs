@@ -110,11 +110,11 @@ impl Sending {
 /// a task panicked or a core stopped: raft sends that follower nothing until it has the outcome.
 pub(crate) struct CompletionGuard {
     pub(crate) sending: Arc<Sending>,
-    raft: Arc<dyn Raft>,
+    raft: Option<Arc<dyn Raft>>,
 }
 
 impl CompletionGuard {
-    pub(crate) fn new(raft: &Arc<dyn Raft>, peer: MemberId, index: u64, size: u64) -> Self {
+    pub(crate) fn new(raft: Option<&Arc<dyn Raft>>, peer: MemberId, index: u64, size: u64) -> Self {
         let sending = Sending {
             peer,
             index,
@@ -123,7 +123,7 @@ impl CompletionGuard {
             cancelled: AtomicBool::new(false),
             outcome: Arc::default(),
         };
-        Self { sending: Arc::new(sending), raft: Arc::clone(raft) }
+        Self { sending: Arc::new(sending), raft: raft.cloned() }
     }
 
     pub(crate) fn handle(&self) -> SnapshotHandle {
@@ -133,7 +133,7 @@ impl CompletionGuard {
 
     pub(crate) fn complete(&self, outcome: Outcome) {
         let status = if outcome.is_ok() { SnapshotStatus::Finish } else { SnapshotStatus::Failure };
-        let report = || self.raft.report_snapshot(self.sending.peer, status);
+        let report = || self.raft.iter().for_each(|raft| raft.report_snapshot(self.sending.peer, status));
         // A panic of the application is caught.
         match Core::current() {
             Some(core) => drop(core.guard(report)),

@@ -12,7 +12,6 @@ use crate::error::StartError;
 use crate::event::DropReason;
 use crate::id::MemberId;
 use crate::proto::codec::StreamKind;
-use crate::proto::frame::Frame;
 use crate::raftpb::Priority;
 use crate::runtime::message::Dirty;
 use crate::shared::peer::PeerShared;
@@ -44,8 +43,8 @@ impl Transport {
         bytes: impl Into<Bytes>,
     ) -> Result<(), SendError> {
         let peer = self.shared.peer(to.into()).ok_or(SendError::UnknownPeer)?;
-        let mut frame = Frame::Bytes(priority.into(), bytes.into());
-        send_result(SendCall::new(&self.shared).send_frame(&peer, &mut frame), &peer, priority.into())
+        let message = (priority.into(), &mut bytes.into());
+        send_result(SendCall::new(&self.shared).send_frame(&peer, message), &peer, priority.into())
     }
 
     /// The engine has room for the messages of this peer that wait at its core.

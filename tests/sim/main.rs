@@ -48,7 +48,7 @@ const COVERED: &str = "reset, closed by a middlebox, half open, paused, flipped 
     slow frames, broken frames, garbled messages, delivered to Raft, delivered to groups, delivered to engines, delivered requests, \
     failed requests, offers that were left, dropped by full queues, dropped with their connection, merged heartbeats, \
     dropped by full waiting lists, reported gaps, reports of unreachable peers, injected delays, \
-    reads of engines, cancelled waits, delivered POSTs, closed leases, \
+    reads of engines, cancelled waits, delivered POSTs, closed unread links, \
     steps of a blocked engine, inputs of room, inputs of losses, confirmed stops, unconfirmed stops, dead links";
 
 /// The seeds that the environment selects, or else the first `count`.

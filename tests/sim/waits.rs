@@ -60,7 +60,7 @@ impl<T: Send + 'static> Waits<T> {
         let waker = Waker::from(Arc::clone(&self.woken));
         match &mut self.on {
             On::Thread { inputs, is_asleep } => {
-                is_asleep.take().inspect(|has_slept| inputs.end_wait(*has_slept));
+                is_asleep.take().inspect(|_| inputs.end_wait());
                 if let Some(input) = inputs.take() {
                     return Poll::Ready(input);
                 }
@@ -82,9 +82,7 @@ impl<T: Send + 'static> Waits<T> {
     /// The engine does something else, as after a timeout or in another branch of a `select!`.
     pub(crate) fn cancel(&mut self) {
         match &mut self.on {
-            On::Thread { inputs, is_asleep } => {
-                _ = is_asleep.take().map(|has_slept| inputs.end_wait(has_slept))
-            }
+            On::Thread { inputs, is_asleep } => _ = is_asleep.take().map(|_| inputs.end_wait()),
             On::Task { call, .. } => *call = None,
         }
     }

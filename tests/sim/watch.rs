@@ -77,13 +77,13 @@ impl Watch {
     }
 
     fn check_reason(&self, end: End, error: &ReadError) {
-        // A lease that its core closes ends with `Eof` at any byte, even if that is not decoded yet.
+        // An engine's link that its core closes ends with `Eof` at any byte, even if that is not decoded yet.
         let member = end.member();
-        let may_be_leased = network(|network| network.plan.faces[member].is_some());
+        let has_reading_engine = network(|network| network.plan.faces[member].is_some());
         let was_held = *error == ReadError::Connection(ErrorKind::ConnectionAborted);
-        end.other().with_pipe(|pipe| pipe.is_decoded = !may_be_leased && !was_held);
+        end.other().with_pipe(|pipe| pipe.is_decoded = !has_reading_engine && !was_held);
         let (what, is_explained) = match error {
-            ReadError::Eof if may_be_leased && end.is_shut_down() => ("closed leases", true),
+            ReadError::Eof if has_reading_engine && end.is_shut_down() => ("closed unread links", true),
             ReadError::Eof => ("orderly ends", end.other().with_pipe(|pipe| pipe.may_end_in_order)),
             ReadError::UnexpectedEof | ReadError::Connection(_) => ("broken connections", true),
             ReadError::Silent => {

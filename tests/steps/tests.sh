@@ -154,6 +154,14 @@ step_benchmarks() {
     step "benchmark of a large state, briefly" without_warnings cargo test --locked --bench large_state --bench spread
 }
 
+step_instructions() {
+    if ! need valgrind valgrind; then
+        skip "the budgets of instructions: no valgrind"
+        return
+    fi
+    step "budgets of instructions" without_warnings cargo run --locked --release --package raftring-instructions
+}
+
 # Real processes under faults. The script exits with 77 if this machine cannot run them, and says why.
 step_faults() {
     [ "$(id -u)" != 0 ] || need nft nftables

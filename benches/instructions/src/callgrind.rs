@@ -9,7 +9,7 @@ use anyhow::{Context as _, Result, ensure};
 use seccompiler::{
     BpfProgram, SeccompAction, SeccompCmpArgLen, SeccompCmpOp, SeccompCondition, SeccompFilter, SeccompRule,
 };
-use tempfile::NamedTempFile;
+use tempfile::TempDir;
 
 /// The first argument of the server's process.
 pub(crate) const SERVE: &str = "--serve";
@@ -25,8 +25,16 @@ const PR_GET_AUXV: u64 = 0x4155_5856;
 
 pub(crate) struct Server {
     process: Child,
-    output: NamedTempFile,
+    output: TempDir,
     pub(crate) port: u16,
+}
+
+/// The threads that count.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Threads {
+    All,
+    /// The core of an engine has no part in a message. Without io_uring its epoll still wakes it now and then.
+    Main,
 }
 
 pub(crate) struct Profile {
@@ -56,11 +64,11 @@ pub(crate) fn exit_with_parent() {
 
 impl Server {
     pub(crate) fn start(design: &str, client_port: u16) -> Result<Self> {
-        let output = NamedTempFile::new()?;
+        let output = TempDir::new()?;
         let mut process = Command::new("valgrind")
             .args(["--quiet", "--tool=callgrind", "--dump-instr=yes", "--dump-line=no"])
-            .args(["--compress-pos=no", "--compress-strings=no"])
-            .arg(format!("--callgrind-out-file={}", output.path().display()))
+            .args(["--compress-pos=no", "--compress-strings=no", "--separate-threads=yes"])
+            .arg(format!("--callgrind-out-file={}/thread", output.path().display()))
             .arg(env::current_exe()?)
             .args([SERVE, design, &client_port.to_string()])
             .stdin(Stdio::piped())
@@ -88,9 +96,14 @@ impl Server {
         Ok(threads.flat_map(|it| fs::read_to_string(it.path().join("stat"))).any(|it| it.contains(") R ")))
     }
 
-    pub(crate) fn finish(mut self) -> Result<Profile> {
+    pub(crate) fn finish(mut self, threads: Threads) -> Result<Profile> {
         ensure!(self.process.wait()?.success(), "the server has failed");
-        let text = fs::read_to_string(self.output.path())?;
+        let mut text = String::new();
+        for file in fs::read_dir(self.output.path())?.flatten() {
+            if threads == Threads::All || file.file_name() == "thread-01" {
+                text += &fs::read_to_string(file.path())?;
+            }
+        }
         let mut functions = BTreeMap::<_, f64>::new();
         let mut cache_lines = BTreeSet::new();
         for ((object, address), (function, executions)) in parse(&text)? {

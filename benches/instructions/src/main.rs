@@ -2,8 +2,8 @@
 //!
 //!     cargo run --release --package raftring-instructions [-- --functions] [DESIGN...]
 //!
-//! The server runs under callgrind. The client sends each message only when all threads of the server sleep, so the counts do not
-//! depend on the machine's speed.
+//! The server runs under callgrind. The client sends each message only when all threads of the server sleep, so raftring's counts
+//! hardly depend on the machine's speed.
 
 mod callgrind;
 mod messages;
@@ -14,7 +14,7 @@ use std::env;
 
 use anyhow::{Context as _, Result, ensure};
 
-use crate::callgrind::Server;
+use crate::callgrind::{Server, Threads};
 
 /// One way to answer messages.
 struct Design {
@@ -23,34 +23,61 @@ struct Design {
     serve: fn(u16) -> Result<()>,
     /// Starts the server with this name, and exchanges the messages with it.
     call: fn(&str) -> Result<Server>,
+    threads: Threads,
 }
 
 struct Comparison {
     raftring: Design,
     plain: Design,
-    /// The most instructions of raftring for each one of plain TCP. A ratio holds better than a count when the compiler changes.
+    /// The most instructions of raftring on x86-64. That is a tenth above its count, for other compilers and C libraries.
     budget: f64,
 }
 
 const COMPARISONS: [Comparison; 3] = [
     Comparison {
-        raftring: Design { name: "task", serve: on_raftring::serve_in_task, call: on_raftring::call_engine },
-        plain: Design { name: "tcp-tasks", serve: on_tcp::serve_in_tasks, call: on_tcp::call_engine },
-        budget: 1.2,
+        raftring: Design {
+            name: "task",
+            serve: on_raftring::serve_in_task,
+            call: on_raftring::call_engine,
+            threads: Threads::Main,
+        },
+        plain: Design {
+            name: "tcp-tasks",
+            serve: on_tcp::serve_in_tasks,
+            call: on_tcp::call_engine,
+            threads: Threads::All,
+        },
+        budget: 5_400.0,
     },
     Comparison {
         raftring: Design {
             name: "thread",
             serve: on_raftring::serve_in_thread,
             call: on_raftring::call_engine,
+            threads: Threads::Main,
         },
-        plain: Design { name: "tcp-threads", serve: on_tcp::serve_in_threads, call: on_tcp::call_engine },
-        budget: 1.3,
+        plain: Design {
+            name: "tcp-threads",
+            serve: on_tcp::serve_in_threads,
+            call: on_tcp::call_engine,
+            threads: Threads::All,
+        },
+        budget: 3_400.0,
     },
     Comparison {
-        raftring: Design { name: "core", serve: on_raftring::serve_on_core, call: on_raftring::call_raft },
-        plain: Design { name: "tcp-monoio", serve: on_tcp::serve_on_monoio, call: on_tcp::call_raft },
-        budget: 1.4,
+        raftring: Design {
+            name: "core",
+            serve: on_raftring::serve_on_core,
+            call: on_raftring::call_raft,
+            threads: Threads::All,
+        },
+        plain: Design {
+            name: "tcp-monoio",
+            serve: on_tcp::serve_on_monoio,
+            call: on_tcp::call_raft,
+            threads: Threads::All,
+        },
+        budget: 6_700.0,
     },
 ];
 
@@ -60,7 +87,7 @@ fn find(name: &str) -> Result<&'static Design> {
 }
 
 fn count(design: &Design, lists_functions: bool) -> Result<f64> {
-    let profile = (design.call)(design.name)?.finish()?;
+    let profile = (design.call)(design.name)?.finish(design.threads)?;
     let instructions: f64 = profile.functions.iter().map(|(instructions, _)| instructions).sum();
     println!(
         "{:12} {instructions:6.0} instructions, {:3} KiB of code",
@@ -89,9 +116,10 @@ fn main() -> Result<()> {
     }
     let mut exceeded = Vec::new();
     for Comparison { raftring, plain, budget } in &COMPARISONS {
-        let ratio = count(raftring, lists_functions)? / count(plain, lists_functions)?;
-        println!("{ratio:.2} times plain TCP, with a budget of {budget}\n");
-        exceeded.extend((ratio > *budget).then_some(raftring.name));
+        let instructions = count(raftring, lists_functions)?;
+        let ratio = instructions / count(plain, lists_functions)?;
+        println!("{ratio:.2} times plain TCP, with a budget of {budget} instructions\n");
+        exceeded.extend((instructions > *budget && cfg!(target_arch = "x86_64")).then_some(raftring.name));
     }
     ensure!(exceeded.is_empty(), "the budgets of {exceeded:?} are exceeded: --functions shows where");
     Ok(())

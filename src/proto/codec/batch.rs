@@ -2,6 +2,9 @@
 
 use std::ops::Deref;
 
+use bytes::Bytes;
+
+use super::StreamKind;
 use super::append::AppendHead;
 use crate::id::GroupId;
 use crate::proto::frame::Frame;
@@ -30,7 +33,9 @@ pub struct Batch {
     is_mixed: bool,
     /// Whether there was a message since the last [`Batch::free_unused`].
     was_used: bool,
-    /// What is not a message of the members' own Raft, after [`Batch::keep_frames_apart`].
+    /// The messages of an engine that precede all `frames`, after [`Batch::keep_frames_apart`].
+    pub(crate) bytes: Vec<Bytes>,
+    /// Anything else that is not a message of the members' own Raft, after [`Batch::keep_frames_apart`].
     pub(crate) frames: Vec<Frame>,
     keeps_frames_apart: bool,
 }
@@ -44,12 +49,22 @@ impl Batch {
 
     /// The number of messages of all kinds.
     pub(crate) const fn count(&self) -> usize {
-        self.len + self.frames.len()
+        self.len + self.bytes.len() + self.frames.len()
     }
 
     /// `members` are the sender and the receiver.
     #[inline]
-    pub(super) fn push_frame(&mut self, frame: Frame, members: [u64; 2]) {
+    pub(super) fn push_bytes(&mut self, kind: StreamKind, bytes: Bytes, members: [u64; 2]) {
+        if self.keeps_frames_apart && self.frames.is_empty() {
+            self.was_used = true;
+            self.bytes.push(bytes);
+        } else {
+            self.push_frame(Frame::Bytes(kind, bytes), members);
+        }
+    }
+
+    #[inline(never)]
+    fn push_frame(&mut self, frame: Frame, members: [u64; 2]) {
         self.was_used = true;
         if self.keeps_frames_apart {
             self.frames.push(frame);
@@ -143,7 +158,14 @@ impl Batch {
 
     /// Like [`Batch::reuse`], for when the next messages may take a while: drops the payloads, which would
     /// pin whole receive blocks.
+    #[inline]
     pub fn recycle(&mut self) {
+        if !self.messages.is_empty() || !self.lists.is_empty() {
+            self.drop_payloads();
+        }
+    }
+
+    fn drop_payloads(&mut self) {
         self.reuse();
         self.lists.retain(|list| list.capacity() <= SPARE_ENTRIES_MAX);
         let with_data = std::mem::take(&mut self.with_data);

@@ -6,8 +6,8 @@ use bytes::Bytes;
 
 use super::outbox::{BodyFraming, Outbox};
 use super::writer::StreamWriterConfig;
-use crate::proto::codec::link::{LinkDecoded, LinkDecoder, LinkEncoder};
-use crate::proto::codec::{Batch, DecodeError, Decoder, EncodedRun, Encoder};
+use crate::proto::codec::link::{LinkDecoder, LinkEncoder};
+use crate::proto::codec::{Batch, DecodeError, Decoded, Decoder, EncodedRun, Encoder};
 use crate::proto::compression;
 use crate::proto::frame::FrameRef;
 use crate::raftpb::Message;
@@ -39,7 +39,7 @@ impl FrameEncoder {
     }
 
     /// Returns the size that rafthttp's byte metrics count.
-    #[inline]
+    #[inline(always)]
     pub(super) fn encode(&mut self, frame: FrameRef<'_>, outbox: &mut Outbox) -> usize {
         match (self, frame) {
             (Self::Link(encoder), _) => encoder.encode_frame(frame, outbox),
@@ -82,13 +82,10 @@ pub(super) enum FrameDecoder {
 
 impl FrameDecoder {
     #[inline]
-    pub(super) fn decode_to(&mut self, bytes: &Bytes, out: &mut Batch) -> Result<LinkDecoded, DecodeError> {
+    pub(super) fn decode_to(&mut self, bytes: &Bytes, out: &mut Batch) -> Result<Decoded, DecodeError> {
         match self {
-            Self::Etcd(decoder) => {
-                let decoded = decoder.decode_to(bytes, out)?;
-                Ok(LinkDecoded { decoded, ..LinkDecoded::default() })
-            }
-            Self::Link(decoder) => decoder.decode(bytes, out),
+            Self::Etcd(decoder) => decoder.decode_to(bytes, out),
+            Self::Link(decoder) => decoder.decode_units(bytes, out),
         }
     }
 
@@ -106,6 +103,11 @@ impl FrameDecoder {
             Self::Etcd(decoder) => decoder.ends_cleanly(rest),
             Self::Link(_) => false,
         }
+    }
+
+    #[inline]
+    pub(super) const fn link(&self) -> Option<&LinkDecoder> {
+        if let Self::Link(decoder) = self { Some(decoder) } else { None }
     }
 
     /// The body of a compressed frame, which precedes all further frames.

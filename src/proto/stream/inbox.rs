@@ -68,16 +68,37 @@ impl Inbox {
     }
 
     /// Lends the block to the kernel, with the range to read into, which is never empty.
+    #[inline]
     pub(in crate::proto) fn lend(&mut self) -> (Block, Range<usize>) {
         let block = self.block.take().expect("one read at a time");
         let to = block.len().min(self.marks.filled + READ_BYTES_MAX);
         (block, self.marks.filled..to)
     }
 
+    #[inline]
     pub(in crate::proto) fn restore(&mut self, block: Block, count: usize) {
-        let asked = (block.len() - self.marks.filled).min(READ_BYTES_MAX);
-        debug_assert!(count <= asked);
+        self.put_back(block);
+        self.commit(count);
+    }
+
+    #[inline]
+    pub(in crate::proto) fn put_back(&mut self, block: Block) {
         self.block = Some(block);
+    }
+
+    /// The memory for the next read, which is never empty.
+    #[inline]
+    pub(in crate::proto) fn spare(&mut self) -> &mut [u8] {
+        let free = &mut self.block.as_mut().expect("not lent")[self.marks.filled..];
+        let room = free.len().min(READ_BYTES_MAX);
+        &mut free[..room]
+    }
+
+    /// A read has filled so many bytes of [`Inbox::spare`].
+    #[inline]
+    pub(in crate::proto) fn commit(&mut self, count: usize) {
+        let asked = self.spare().len();
+        debug_assert!(count <= asked);
         self.marks.filled += count;
         // A read that filled its whole range selects the next larger size; several small reads in a row select
         // the next smaller one.
@@ -94,6 +115,12 @@ impl Inbox {
         (self.block.as_mut().expect("not lent"), &mut self.marks)
     }
 
+    /// All received bytes are body, because the connection has no other framing.
+    pub(in crate::proto) const fn take_raw_as_body(&mut self) {
+        self.marks.end = self.marks.filled;
+        self.marks.raw = self.marks.filled;
+    }
+
     pub(in crate::proto) fn body(&self) -> &[u8] {
         &self.block.as_ref().expect("not lent")[self.marks.start..self.marks.end]
     }
@@ -105,6 +132,7 @@ impl Inbox {
     /// The undecoded body, in memory that slices may keep. Call [`Inbox::consume`] afterwards.
     ///
     /// Copying a small body allocates nothing as long as the application keeps no slices.
+    #[inline]
     pub(in crate::proto) fn stabilise(&mut self) -> Stable {
         let Marks { start, end, .. } = self.marks;
         let block_bytes = self.block.as_ref().map_or(0, |block| block.len());
@@ -120,6 +148,7 @@ impl Inbox {
         Stable { body: self.copies.split().freeze(), sealed: None }
     }
 
+    #[inline]
     pub(in crate::proto) fn consume(&mut self, stable: Stable, count: usize) {
         self.marks.start += count;
         if let Some(sealed) = stable.sealed {
@@ -136,24 +165,32 @@ impl Inbox {
 
     /// `stable` is decoded up to `at`. Its complete frames leave the budget now, because the application may keep them waiting.
     #[inline]
-    pub(in crate::proto) fn release_decoded(&mut self, stable: &Stable, at: usize, kept: usize) {
+    pub(in crate::proto) fn release_decoded(
+        &mut self,
+        stable: &Stable,
+        at: usize,
+        kept: impl FnOnce() -> usize,
+    ) {
         if !self.share.is_empty() && stable.sealed.is_some() {
             // If the rest does not fit into the common budget, it keeps the large-frame slot.
-            let _ = self.count(stable.body.len() - at, kept);
+            let _ = self.count(stable.body.len() - at, kept());
         }
     }
 
     /// Makes room for the next read. The next unit needs `need` bytes, and the decoder keeps `kept` bytes of
     /// an incomplete frame. Memory grows with the bytes received, not with the declared length: to at most
     /// twice what is held, until that is [`COPIED_BYTES_MAX`].
+    #[inline]
     pub(in crate::proto) fn make_room(&mut self, need: usize, kept: usize) -> Result<(), NoRoom> {
         let capacity = self.block.as_ref().expect("not lent").len();
         if kept > READ_BYTES_MAX || !self.share.is_empty() {
             self.count(capacity, kept)?;
         }
-        if capacity - self.marks.filled >= READ_BYTES_MIN {
-            return Ok(());
-        }
+        if capacity - self.marks.filled >= READ_BYTES_MIN { Ok(()) } else { self.grow(need, kept) }
+    }
+
+    #[inline(never)]
+    fn grow(&mut self, need: usize, kept: usize) -> Result<(), NoRoom> {
         let held = self.held();
         let whole = need.saturating_add(READ_BYTES_MIN).max(held + READ_BYTES_MIN);
         let is_last_copy = 2 * held > COPIED_BYTES_MAX;

@@ -50,8 +50,11 @@ impl Outbox {
     }
 
     /// Closes the chunk. The chain is then written in place, or taken from its field.
+    #[inline]
     pub(super) fn close(&mut self) {
-        self.end_chunk();
+        if self.header.is_some() {
+            self.end_chunk();
+        }
         self.busy = self.chain.len() > BUSY_FLUSH_BYTES;
         self.referred = 0;
     }
@@ -116,6 +119,7 @@ impl Outbox {
 
 /// Keeps the last block of a written chain, if the next chain would take a block of this size. So a stream of
 /// single messages does not use the pool.
+#[inline]
 fn empty(written: &mut Chain, busy: bool) {
     if written.begins_with(busy) {
         written.clear();
@@ -127,11 +131,13 @@ fn empty(written: &mut Chain, busy: bool) {
 impl Sink for Outbox {
     const REFERRED_BYTES_MIN: usize = PAYLOAD_BY_REFERENCE_MIN;
 
+    #[inline]
     fn spare(&mut self, count: usize) -> &mut [u8] {
         self.begin_chunk();
         self.chain.spare(&self.pool, self.busy, count)
     }
 
+    #[inline]
     fn commit(&mut self, count: usize) {
         self.chain.commit(count);
     }

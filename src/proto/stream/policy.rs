@@ -4,20 +4,20 @@
 //! to send, or many peers, would fall behind if it wrote each batch by itself.
 //!
 //! A stream has one write at a time. While one is pending, new messages leave with the next, which the core starts. Otherwise
-//! [`WritePolicy::who_writes`] is asked at the end of each run, and the first rule that applies wins. The gains are those over a build
+//! the rules are asked at the end of each run, and the first rule that applies wins. The gains are those over a build
 //! without the rule, in a load of `perf/run.sh` on two CPUs.
 //!
 //! | | sender | rule | result | gain |
 //! |---|---|---|---|---|
 //! | 1 | any | the run is not over, but has [`PART_BYTES`] | here | a p50 of 0.83 in `push --entry-size 1024 --entries-per-message 64 --window 128` |
-//! | 2 | any | more than [`FLUSH_BYTES`] wait | here | 6 % in `push`. It is rafthttp's half-buffer threshold, and bounds the delay of rule 3 |
-//! | 3 | an engine that reads its links | | when its input has drained, or here after [`ROUND_MAX`] | 1.6 times in `engine --design thread` |
-//! | 4 | the peer's core | this is the first batch of its turn | here | 25 % in `rtt` |
-//! | 5 | the peer's core | any other batch | by the core | 2.0 times in `push` |
-//! | 6 | a thread | it encodes appends without a pause | later, or here at [`GATHERED_BYTES`] | 1.7 times in `push --host thread` |
-//! | | | if the thread has paused while appends waited, rule 6 is off for its next 16 to 8,192 batches | | 2.1 times in `push --host thread --window 256` |
-//! | 7 | a thread | its writes would take more than half of its time | by the core | a p50 of 0.80 in `load --host thread --followers 15 --rate 10k` |
-//! | 8 | a thread | it competes for its CPU, and its single messages [share writes](super::sharing) | by the core | 35 % in `engine --clients 64` |
+//! | 2 | any | more than [`FLUSH_BYTES`] wait | here | 20 % in `push`. It is rafthttp's half-buffer threshold, and bounds the delay of rule 3 |
+//! | 3 | an engine that reads its links | | when its input has drained, or after [`ROUND_MAX`] | 33 % in `engine --design thread` |
+//! | 4 | the peer's core | this is the first batch of its turn | here | 12 % in `rtt` |
+//! | 5 | the peer's core | any other batch | by the core | 3.1 times in `push` |
+//! | 6 | a thread | it encodes appends without a pause | later, or here at [`GATHERED_BYTES`] | 2.5 times in `push --host thread` |
+//! | | | if the thread has paused while appends waited, rule 6 is off for its next 16 to 8,192 batches | | 2.8 times in `push --host thread --window 256` |
+//! | 7 | a thread | its writes would take more than half of its time | by the core | a p50 of 0.76 in `load --host thread --followers 15 --rate 10k` |
+//! | 8 | a thread | it competes for its CPU, and its single messages [share writes](super::sharing) | by the core | 39 % in `engine --clients 64` |
 //! | 9 | a thread | any other batch | here | |
 //!
 //! The core has two ways to write, between which [`Way::of`] chooses. A backlog that its own tasks feed also gets
@@ -77,7 +77,7 @@ const FILLED_MIN: u32 = 64;
 ///
 /// Streams without a backlog write their batches inside `send`, which may run several times for each write of the ring. With the
 /// ring alone a backlog would get a fraction of their rate, and never shrink. In `push --followers 16 --window 4000` the
-/// p99 would be four times as long.
+/// p99 would be 1.3 times as long.
 pub(crate) const CATCH_UP_WRITES_MAX: usize = 8;
 
 /// An engine that always has input still writes its streams and reads its links this often.
@@ -105,6 +105,29 @@ pub(crate) enum Write {
     Later,
     /// The engine, when its input has drained. If it blocks before, the core writes at its next tick, which needs no wake-up.
     WhenDrained,
+}
+
+impl Write {
+    /// Rule 3, for a run after which `bytes` wait.
+    #[inline]
+    pub(crate) fn of_engine(is_drained: bool, bytes: usize) -> Self {
+        let waits = !is_drained && !is_half_buffer(bytes) && Rule::EngineWritesWhenDrained.holds();
+        if waits { Self::WhenDrained } else { Self::Here }
+    }
+
+    /// Rules 4 and 5.
+    #[inline]
+    pub(crate) fn of_core(is_first_of_turn: bool, bytes: usize) -> Self {
+        let is_first = is_first_of_turn && Rule::FirstOfTurnLeavesAtOnce.holds();
+        let waits = !is_half_buffer(bytes) && !is_first && Rule::CoreWritesAtEndOfTurn.holds();
+        if waits { Self::ByCore } else { Self::Here }
+    }
+}
+
+/// Rule 2.
+#[inline]
+fn is_half_buffer(bytes: usize) -> bool {
+    bytes > FLUSH_BYTES && Rule::HalfBufferLeavesAtOnce.holds()
 }
 
 /// How a core writes.
@@ -196,8 +219,6 @@ pub(crate) struct WritePolicy {
     direct_batches_next: u32,
     filled: u32,
     sharing: Sharing,
-    /// When an engine encoded the oldest message that waits for its input to drain.
-    deferred_at: Option<Instant>,
 }
 
 impl WritePolicy {
@@ -213,7 +234,6 @@ impl WritePolicy {
             direct_batches_next: DIRECT_BATCHES_MIN,
             filled: 0,
             sharing: Sharing::new(),
-            deferred_at: None,
         }
     }
 
@@ -222,36 +242,16 @@ impl WritePolicy {
         bytes >= PART_BYTES && parts < PARTS_MAX && Rule::LongRunLeavesInParts.holds()
     }
 
-    /// A run has ended, and `bytes` wait. `rate` is that of the current thread, and `count_preemptions` tells how often that was
+    /// Rules 6 to 9: a thread's run has ended, and `bytes` wait. `rate` is that of the current thread, and `count_preemptions` tells how often that was
     /// preempted.
     pub(crate) fn who_writes(
         &mut self,
-        sender: Sender,
+        is_single_message: bool,
         bytes: usize,
         now: Instant,
         rate: &mut SendRate,
         count_preemptions: impl FnOnce() -> u64,
     ) -> Write {
-        let is_half_buffer = bytes > FLUSH_BYTES && Rule::HalfBufferLeavesAtOnce.holds();
-        let is_single_message = match sender {
-            Sender::Engine { is_drained } => {
-                let since = self.deferred_at.take().unwrap_or(now);
-                let is_due =
-                    is_drained || is_half_buffer || now.saturating_duration_since(since) >= ROUND_MAX;
-                if is_due || !Rule::EngineWritesWhenDrained.holds() {
-                    return Write::Here;
-                }
-                self.deferred_at = Some(since);
-                return Write::WhenDrained;
-            }
-            Sender::OwnCore { is_first_of_turn } => {
-                let is_first = is_first_of_turn && Rule::FirstOfTurnLeavesAtOnce.holds();
-                let waits = !is_half_buffer && !is_first && Rule::CoreWritesAtEndOfTurn.holds();
-                return if waits { Write::ByCore } else { Write::Here };
-            }
-            Sender::Thread { is_single_message } => is_single_message,
-        };
-
         let competes = is_single_message && rate.preemptions.are_frequent(count_preemptions);
         let pause = self.last_batch.map_or(Duration::MAX, |last| now.saturating_duration_since(last));
         let joins_write = (1..bytes).contains(&self.waiting);
@@ -262,7 +262,7 @@ impl WritePolicy {
 
         let write = match pace {
             Pace::Continuous if self.may_gather() => self.gather(bytes),
-            _ if is_half_buffer => Write::Here,
+            _ if is_half_buffer(bytes) => Write::Here,
             Pace::Continuous | Pace::Busy if Rule::BusyThreadLeavesToCore.holds() => Write::ByCore,
             Pace::Spare if competes && self.sharing.leaves_to_core(pause, joins_write) => Write::ByCore,
             _ => Write::Here,
@@ -299,12 +299,11 @@ impl WritePolicy {
         Write::Here
     }
 
-    /// The core checks at `now` on messages that were held.
-    pub(crate) fn handle_notified(&mut self, now: Instant) {
+    /// The core checks on messages that were held.
+    pub(crate) fn handle_notified(&mut self, now: impl FnOnce() -> Instant) {
         self.waiting = 0;
-        self.deferred_at = None;
-        let is_silent = self.last_batch.is_some_and(|at| now.saturating_duration_since(at) >= STOPPED);
-        self.has_stopped |= std::mem::take(&mut self.is_holding) && is_silent;
+        let is_silent = |at| now().saturating_duration_since(at) >= STOPPED;
+        self.has_stopped |= std::mem::take(&mut self.is_holding) && self.last_batch.is_some_and(is_silent);
     }
 }
 

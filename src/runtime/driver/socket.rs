@@ -54,6 +54,11 @@ impl SocketView<'_> {
         if let (1, Some(slice)) = (slices.len(), slices.next()) {
             return Ok(rustix::net::send(self.descriptor, slice, SEND_FLAGS)?);
         }
+        self.send_vectored(chain)
+    }
+
+    #[inline(never)]
+    fn send_vectored(self, chain: &Chain) -> io::Result<usize> {
         let slices: SmallVec<[IoSlice<'_>; 8]> = chain.slices().take(SLICES_MAX).map(IoSlice::new).collect();
         Ok(rustix::net::sendmsg(self.descriptor, &slices, &mut SendAncillaryBuffer::default(), SEND_FLAGS)?)
     }

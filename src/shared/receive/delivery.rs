@@ -4,32 +4,29 @@
 //! A panic of a group loses only the messages that it was offered. Any other panic unwinds to the caller, which closes the connection.
 
 use std::mem;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 
 use super::Arrival;
-use crate::event::{Event, RejectReason};
+use crate::event::RejectReason;
 use crate::id::{GroupId, MemberId};
 use crate::metrics::Stage;
-use crate::proto::codec::{Batch, StreamKind, screen};
+use crate::proto::codec::{Batch, Implausible, StreamKind, screen};
 use crate::proto::frame::Frame;
 use crate::proto::stream::waiting::{Destination, Taken, WaitingLists};
 use crate::raft::{Origin, Raft};
-use crate::raftpb::{ClassCounts, Message, MessageType};
+use crate::raftpb::{ClassCounts, Message, MessageType, Priority};
 use crate::rules::Rule;
 use crate::runtime::clock;
 use crate::runtime::core::Core;
 use crate::shared::faults::MessagePath;
 use crate::shared::peer::PeerShared;
 use crate::shared::requests::take_rpc;
+use crate::shared::sampler::Sampler;
 use crate::shared::transport::TransportShared;
-
-/// The list for an engine's next batch keeps room for this many messages: those of one step, if they have 8 bytes or more.
-const SPARE_BYTES_MAX: usize = 1_024;
 
 /// The most messages in one call of `Engine::receive`.
 const ENGINE_BATCH_MAX: usize = 64;
@@ -42,8 +39,9 @@ pub(crate) struct Delivery {
     pub(crate) lists: WaitingLists,
     /// A list has begun to wait for an offer, and the caller has not scheduled that yet.
     needs_offer: bool,
-    /// An empty list for an engine's next batch.
-    spare_bytes: Vec<Bytes>,
+    /// It chooses among the calls of `process_ref`.
+    sampler: Sampler,
+    last_sample: Duration,
 }
 
 /// The stream to which a Raft message belongs that has arrived on this link.
@@ -66,9 +64,10 @@ impl Delivery {
             transport: Arc::clone(transport),
             peer: Arc::clone(peer),
             core: Core::current(),
-            lists: WaitingLists::new(transport.engine.is_some(), transport.config.write_timeout),
+            lists: WaitingLists::new(transport.application.is_engine(), transport.config.write_timeout),
             needs_offer: false,
-            spare_bytes: Vec::new(),
+            sampler: Sampler::default(),
+            last_sample: Duration::ZERO,
         }
     }
 
@@ -78,49 +77,56 @@ impl Delivery {
     }
 
     /// Delivers one step of a connection. Leaves garbage in the messages of `batch`.
+    #[inline]
     pub(crate) fn receive(&mut self, arrival: Arrival, batch: &mut Batch) {
         let Arrival { kind, decoded_at, is_link, has_only_appends } = arrival;
-        if !batch.frames.is_empty() && self.pass_faults(kind, &mut batch.frames) {
+        if self.peer.faults.any() {
+            return self.receive_with_faults(arrival, batch);
+        }
+        if !batch.bytes.is_empty() {
+            self.offer_stream(kind, decoded_at, &mut Vec::new(), &mut batch.bytes);
+        }
+        if !batch.frames.is_empty() {
             self.deliver_frames(kind, decoded_at, &mut batch.frames);
         }
-        let Some(first) = batch.first() else { return };
-        if has_only_appends || !is_link {
-            let may_have_proposals = !has_only_appends && kind == StreamKind::Message;
-            return self.deliver_batch(kind, decoded_at, batch, may_have_proposals);
-        }
-        let own = stream_of(first, kind);
-        let is_of_other = |message: &mut Message| stream_of(message, kind) != own;
-        let others = batch.edit(|messages| Vec::from_iter(messages.extract_if(.., is_of_other)));
-        self.deliver_batch(own, decoded_at, batch, own == StreamKind::Message);
-        if let Some(other) = others.first().map(|first| stream_of(first, kind)) {
-            self.deliver_batch(other, decoded_at, &mut Batch::from(others), other == StreamKind::Message);
+        let Some((first, rest)) = batch.split_first() else { return };
+        let is_sorted = has_only_appends || !is_link;
+        let own = if is_sorted { kind } else { stream_of(first, kind) };
+        if is_sorted || rest.iter().all(|message| stream_of(message, kind) == own) {
+            self.deliver_batch(own, decoded_at, batch);
+        } else {
+            self.deliver_to_both_streams(own, arrival, batch);
         }
     }
 
-    /// Lends a batch of one stream to the transport's own Raft if no earlier message waits, and offers it the rest.
-    fn deliver_batch(
+    /// The first message belongs to the stream `own`.
+    #[inline(never)]
+    fn deliver_to_both_streams(
         &mut self,
-        kind: StreamKind,
-        decoded_at: Instant,
+        own: StreamKind,
+        Arrival { kind, decoded_at, .. }: Arrival,
         batch: &mut Batch,
-        may_have_proposals: bool,
     ) {
-        if self.peer.faults.any() {
-            let mut frames = batch.edit(|messages| Vec::from_iter(messages.drain(..).map(Frame::Raft)));
-            if self.pass_faults(kind, &mut frames) {
-                self.deliver_frames(kind, decoded_at, &mut frames);
-            }
-            return;
-        }
-        let has_proposals = may_have_proposals && batch.iter().any(is_proposal);
+        let is_of_other = |message: &mut Message| stream_of(message, kind) != own;
+        let others = batch.edit(|messages| Vec::from_iter(messages.extract_if(.., is_of_other)));
+        self.deliver_batch(own, decoded_at, batch);
+        self.deliver_batch(stream_of(&others[0], kind), decoded_at, &mut Batch::from(others));
+    }
+
+    /// Lends a batch of one stream to the transport's own Raft if no earlier message waits, and offers it the rest.
+    #[inline]
+    fn deliver_batch(&mut self, kind: StreamKind, decoded_at: Instant, batch: &mut Batch) {
+        let has_proposals = kind == StreamKind::Message && batch.iter().any(is_proposal);
         let is_first = self.lists.is_flowing(kind) || !Rule::WaitingGoFirst.holds();
         let mut lent = 0;
-        if !has_proposals && is_first && delivers(&self.peer) {
-            lent =
-                self.transport.raft.process_ref(self.origin(Destination::Raft(kind)), batch).min(batch.len());
+        if let Some(raft) = self.transport.application.raft()
+            && !has_proposals
+            && is_first
+            && delivers(&self.peer)
+        {
+            lent = raft.process_ref(self.origin(Destination::Raft(kind)), batch).min(batch.len());
             if lent > 0 {
-                self.count_call(lent);
-                self.count_taken(Taken { messages: lent, since: decoded_at });
+                self.count_lent(lent, decoded_at);
             }
         }
         if lent < batch.len() {
@@ -131,26 +137,33 @@ impl Delivery {
         }
     }
 
-    /// Holds back the frames to which injected faults apply, and leaves the others. Returns false if the peer is paused.
-    #[inline]
-    fn pass_faults(&self, kind: StreamKind, frames: &mut Vec<Frame>) -> bool {
-        let path = MessagePath::of(kind);
-        if self.peer.faults.is_paused() {
-            self.reject(frames.iter().collect(), RejectReason::Paused);
-            frames.clear();
-            return false;
+    /// Holds back or drops the frames to which injected faults apply, and delivers the others.
+    #[cold]
+    fn receive_with_faults(&mut self, Arrival { kind, decoded_at, is_link, .. }: Arrival, batch: &mut Batch) {
+        let mut by_stream = [Vec::new(), Vec::new()];
+        by_stream[kind as usize].extend(batch.bytes.drain(..).map(|bytes| Frame::Bytes(kind, bytes)));
+        by_stream[kind as usize].append(&mut batch.frames);
+        for message in batch.edit(mem::take) {
+            let stream = if is_link { stream_of(&message, kind) } else { kind };
+            by_stream[stream as usize].push(Frame::Raft(message));
         }
-        if self.peer.faults.affect(path) {
-            let dropped = self.peer.hold(path, clock::now(), frames.drain(..));
-            self.reject(dropped.iter().collect(), RejectReason::Injected);
+        for (kind, mut frames) in StreamKind::ALL.into_iter().zip(by_stream).filter(|it| !it.1.is_empty()) {
+            let path = MessagePath::of(kind);
+            if self.peer.faults.is_paused() {
+                self.reject(frames.iter().collect(), RejectReason::Paused);
+            } else if self.peer.faults.affect(path) {
+                let dropped = self.peer.hold(path, clock::now(), frames);
+                self.reject(dropped.iter().collect(), RejectReason::Injected);
+            } else {
+                self.deliver_frames(kind, decoded_at, &mut frames);
+            }
         }
-        true
     }
 
     /// Delivers frames of this stream that have passed the faults, each to its destination. Leaves `frames` empty.
     pub(crate) fn deliver_frames(&mut self, kind: StreamKind, decoded_at: Instant, frames: &mut Vec<Frame>) {
         let mut messages = Vec::new();
-        let mut bytes = mem::take(&mut self.spare_bytes);
+        let mut bytes = Vec::new();
         // Consecutive messages of one group and stream are delivered in one call.
         let mut run = (GroupId(0), kind);
         let mut of_run = Vec::new();
@@ -167,7 +180,7 @@ impl Delivery {
                 }
                 Frame::Bytes(_, body) => bytes.push(body),
                 Frame::Rpc(rpc) => take_rpc(&self.transport, &self.peer, rpc, |body, responder| {
-                    self.transport.serve(self.peer.id, body, responder);
+                    self.transport.serve(self.peer.id, kind, body, responder);
                 }),
             }
         }
@@ -175,8 +188,6 @@ impl Delivery {
         if !messages.is_empty() || !bytes.is_empty() {
             self.offer_stream(kind, decoded_at, &mut messages, &mut bytes);
         }
-        bytes.shrink_to(SPARE_BYTES_MAX);
-        self.spare_bytes = bytes;
     }
 
     /// Offers what waits for this stream again, unless the peer is paused.
@@ -224,7 +235,13 @@ impl Delivery {
 
     fn offer_to_engine(&mut self, kind: StreamKind, decoded_at: Instant, batch: &mut Vec<Bytes>) -> usize {
         let Self { transport, peer, core, lists, .. } = self;
-        let Some(engine) = &transport.engine else { return 0 };
+        let Some(engine) = transport.application.engine() else {
+            if !batch.is_empty() {
+                let counts = ClassCounts::of(Priority::from(kind).into(), mem::take(batch).len());
+                self.reject(counts, RejectReason::Implausible(Implausible::To));
+            }
+            return 0;
+        };
         let taken = lists.offer_bytes(kind, decoded_at, batch, |messages| {
             let mut taken = 0;
             for part in messages.chunks(ENGINE_BATCH_MAX).take_while(|_| delivers(peer)) {
@@ -247,9 +264,11 @@ impl Delivery {
         let origin = self.origin(to);
         let Self { transport, peer, core, lists, .. } = self;
         let taken = lists.offer(to, decoded_at, batch, |messages| {
-            if delivers(peer) {
+            if let Some(raft) = transport.application.raft()
+                && delivers(peer)
+            {
                 count_call(core.as_deref(), messages.len());
-                transport.raft.process(origin, messages);
+                raft.process(origin, messages);
             }
         });
         self.count_taken(taken)
@@ -262,7 +281,8 @@ impl Delivery {
         }
         let Some(group) = self.transport.groups.get(id) else {
             for message in batch.iter().take_while(|_| delivers(&self.peer)) {
-                self.guard("unknown_group", || self.transport.raft.unknown_group(id, message));
+                let Some(raft) = self.transport.application.raft() else { break };
+                self.transport.guard("unknown_group", || raft.unknown_group(id, message));
             }
             self.reject(batch.iter().collect(), RejectReason::UnknownGroup);
             return batch.clear();
@@ -301,7 +321,7 @@ impl Delivery {
             let reason = match raft {
                 Some(raft) if delivers(peer) => {
                     count_call(core.as_deref(), messages.len());
-                    if !guard(transport, "process of a group", || raft.process(origin, messages)) {
+                    if !transport.guard("process of a group", || raft.process(origin, messages)) {
                         messages.clear();
                     }
                     return;
@@ -339,12 +359,18 @@ impl Delivery {
         self.transport.report_rejected(self.peer.id, &self.peer.metrics, counts, reason);
     }
 
-    fn guard(&self, task: &'static str, call: impl FnOnce()) {
-        guard(&self.transport, task, call);
+    #[inline]
+    fn count_lent(&mut self, messages: usize, decoded_at: Instant) {
+        count_call(self.core.as_deref(), messages);
+        if self.sampler.is_due() {
+            self.last_sample = clock::now().saturating_duration_since(decoded_at);
+        }
+        self.sampler.advance();
+        self.peer.core.stages.record(Stage::HandedOver, self.last_sample, messages);
     }
 
-    fn count_call(&self, messages: usize) {
-        count_call(self.core.as_deref(), messages);
+    pub(crate) fn tick(&mut self) {
+        self.sampler.tick();
     }
 
     fn count_taken(&self, Taken { messages, since }: Taken) -> usize {
@@ -363,14 +389,4 @@ fn count_call(core: Option<&Core>, messages: usize) {
     if let Some(core) = core {
         core.note_processed(messages);
     }
-}
-
-/// Calls the application. Returns false after a panic, which it reports.
-fn guard(transport: &TransportShared, task: &'static str, call: impl FnOnce()) -> bool {
-    let has_returned = catch_unwind(AssertUnwindSafe(call)).is_ok();
-    if !has_returned {
-        transport.count_panic();
-        transport.observe(&Event::Panicked { task });
-    }
-    has_returned
 }

@@ -3,11 +3,11 @@
 //! ```text
 //!   socket --> Receiver: decode, count, screen --> Recipient
 //!                                                    |-- on the core: Delivery --> faults --> the application, or a waiting list
-//!                                                    '-- on the application's thread: Lease
+//!                                                    '-- on the application's thread: inlet.rs
 //! ```
 
 mod delivery;
-pub(crate) mod lease;
+pub(crate) mod inlet;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -19,15 +19,15 @@ use crate::event::RejectReason;
 use crate::id::MemberId;
 use crate::metrics::Stage;
 use crate::proto::codec::{Batch, Implausible, StreamKind, message_size, screen};
-use crate::proto::frame::Frame;
 use crate::proto::http::body::BodyDecoder;
-use crate::proto::link::credit;
+use crate::proto::link::credit::GRANT_MIN;
 use crate::proto::stream::{ReadError, Received, Step, StreamReader, StreamReaderConfig};
 use crate::raftpb::{ClassCounts, Message, MessageType};
 use crate::runtime::clock;
 
 /// Takes what a [`Receiver`] has decoded.
 pub(crate) trait Recipient {
+    /// This is called only if the signals have news.
     fn take_signals(&mut self, signals: Signals);
 
     /// Takes the messages and the frames of one step. Returns false if no further step may follow now.
@@ -45,7 +45,7 @@ pub(crate) struct Signals {
     pub(crate) is_discarding: bool,
     /// The limit that it has granted last.
     pub(crate) credit: u64,
-    /// The [cost](credit) of all of its urgent messages.
+    /// The [cost](crate::proto::link::credit) of all of its urgent messages.
     pub(crate) cost: u64,
 }
 
@@ -68,8 +68,8 @@ pub(crate) struct Receiver {
     is_link: bool,
     pub(crate) decoder: StreamReader,
     counts: Counts,
-    /// See [`Signals::cost`].
-    cost: u64,
+    /// The last signals that a recipient has got.
+    told: Signals,
 }
 
 /// The counts that are not in the metrics yet, which all threads share.
@@ -107,11 +107,20 @@ impl Receiver {
             None => StreamReader::for_link(&settings, rest, pool, clock::now()),
         };
         let transport = Arc::clone(transport);
-        Self { transport, peer: Arc::clone(peer), kind, is_link, decoder, counts: Counts::default(), cost: 0 }
+        Self {
+            transport,
+            peer: Arc::clone(peer),
+            kind,
+            is_link,
+            decoder,
+            counts: Counts::default(),
+            told: Signals::default(),
+        }
     }
 
     /// Decodes what was read at `read_at`, and passes it on in steps that fit the processor's cache: etcd's `decodeLoop`. Returns
     /// [`Step::More`] if the recipient has stopped that early. `batch` is empty before and after.
+    #[inline]
     pub(crate) fn decode(
         &mut self,
         read_at: Instant,
@@ -121,19 +130,15 @@ impl Receiver {
         batch.keep_frames_apart();
         loop {
             let step = self.decoder.decode_step(read_at, batch);
-            let mut received = self.decoder.take_received();
-            if step.is_err() {
-                // The decoder does not report the size of messages that precede a broken frame.
-                let of_frames = batch.frames.iter().map(|frame| frame.view().payload_bytes() as u64);
-                let message_bytes = batch.iter().map(|message| self.size(message)).chain(of_frames).sum();
-                received = Received { message_bytes, ..Received::default() };
+            let received = if step.is_ok() { self.decoder.take_received() } else { self.measure(batch) };
+            if self.has_signals() {
+                recipient.take_signals(self.take_signals());
             }
-            recipient.take_signals(self.signals(batch));
             let arrival = self.screen(read_at, batch, received);
             let goes_on = recipient.deliver(arrival, batch)
-                && step == Ok(Step::More)
+                && matches!(step, Ok(Step::More))
                 && !self.decoder.take_turn_is_over();
-            debug_assert!(batch.frames.is_empty(), "the recipient takes all frames");
+            debug_assert_eq!(batch.count(), batch.len(), "the recipient takes all frames");
             if !goes_on {
                 batch.recycle();
                 return step;
@@ -142,44 +147,62 @@ impl Receiver {
         }
     }
 
-    fn signals(&mut self, batch: &Batch) -> Signals {
-        if self.kind == StreamKind::Message {
-            for frame in &batch.frames {
-                if let Frame::Bytes(_, bytes) = frame {
-                    self.cost += credit::cost(1, bytes.len());
-                }
-            }
-        }
-        let heartbeats = self.decoder.link_heartbeats();
-        Signals {
-            heartbeats,
-            echo: self.decoder.take_echo(),
-            is_discarding: self.decoder.is_peer_discarding(),
-            credit: self.decoder.credit(),
-            cost: self.cost,
-        }
+    /// The decoder does not report the size of messages that precede a broken frame.
+    #[cold]
+    fn measure(&mut self, batch: &Batch) -> Received {
+        self.decoder.take_received();
+        let of_frames = batch.frames.iter().map(|frame| frame.view().payload_bytes());
+        let of_others = of_frames.chain(batch.bytes.iter().map(|bytes| bytes.len())).sum::<usize>() as u64;
+        let message_bytes = batch.iter().map(|message| self.size(message)).sum::<u64>() + of_others;
+        Received { message_bytes, ..Received::default() }
     }
 
-    /// Counts the batch, and rejects what the application must not get. An engine takes only bytes, and Raft none.
+    /// A cost matters only when it allows a new grant.
+    #[inline]
+    fn has_signals(&self) -> bool {
+        self.decoder.link_heartbeats() != self.told.heartbeats
+            || self.decoder.link().is_some_and(|link| {
+                let allows_grant =
+                    self.kind == StreamKind::Message && link.cost >= self.told.cost + GRANT_MIN;
+                link.echo.is_some() || link.credit != self.told.credit || allows_grant
+            })
+    }
+
+    #[cold]
+    fn take_signals(&mut self) -> Signals {
+        self.told.heartbeats = self.decoder.link_heartbeats();
+        self.told.echo = self.decoder.take_echo();
+        if let Some(link) = self.decoder.link() {
+            self.told.is_discarding = link.is_peer_discarding;
+            self.told.credit = link.credit;
+            self.told.cost = link.cost;
+        }
+        self.told
+    }
+
+    /// Counts the batch, and rejects the Raft messages that the application must not get. An engine takes none.
+    #[inline(always)]
     fn screen(&mut self, read_at: Instant, batch: &mut Batch, received: Received) -> Arrival {
         let decoded_at = self.count(read_at, batch.count(), received);
-        let is_engine = self.transport.engine.is_some();
-        let has_only_appends = received.screened == batch.len() && batch.frames.is_empty() && !is_engine;
+        let has_only_appends = received.screened == batch.count() && !self.transport.application.is_engine();
         if has_only_appends {
             self.counts.appends += batch.len() as u64;
             self.counts.append_bytes += received.message_bytes;
-        } else if !batch.is_empty() {
-            batch.edit(|messages| messages.retain(|message| self.admits(message)));
-        }
-        if !is_engine && !batch.frames.is_empty() {
-            for frame in batch.frames.extract_if(.., |frame| matches!(frame, Frame::Bytes(..))) {
-                self.reject(ClassCounts::of(frame.class(), 1), Implausible::To);
-            }
+        } else if let Some(rejected) = batch.iter().position(|message| !self.admits(message, read_at)) {
+            self.screen_rest(batch, rejected, read_at);
         }
         Arrival { kind: self.kind, decoded_at, is_link: self.is_link, has_only_appends }
     }
 
-    fn admits(&mut self, message: &Message) -> bool {
+    #[cold]
+    fn screen_rest(&mut self, batch: &mut Batch, rejected: usize, read_at: Instant) {
+        batch.edit(|messages| {
+            messages.remove(rejected);
+            messages.extract_if(rejected.., |message| !self.admits(message, read_at)).for_each(drop);
+        });
+    }
+
+    fn admits(&mut self, message: &Message, read_at: Instant) -> bool {
         if message.from() != self.peer.id.0 {
             // A forwarded message, such as a proposal, counts for its first sender.
             let bytes = self.size(message);
@@ -190,12 +213,12 @@ impl Receiver {
             self.counts.appends += 1;
             self.counts.append_bytes += self.size(message);
         }
-        let screened = match self.transport.engine {
+        let screened = match self.transport.application.engine() {
             Some(_) => Err(Implausible::To),
             None => screen(message, self.transport.config.id, self.peer.id),
         };
         match screened {
-            Ok(()) => self.transport.note_received(&self.peer, message),
+            Ok(()) => self.transport.note_received(&self.peer, message, read_at),
             Err(implausible) => self.reject(ClassCounts::of(message.class(), 1), implausible),
         }
         screened.is_ok()
@@ -207,6 +230,7 @@ impl Receiver {
     }
 
     /// Counts what a step has decoded, and returns when that was. A single message is not worth a look at the clock.
+    #[inline]
     fn count(&mut self, read_at: Instant, messages: usize, received: Received) -> Instant {
         if received.link_heartbeat_bytes > 0 {
             self.transport.metrics.id_zero().received_bytes.add(received.link_heartbeat_bytes);

@@ -13,8 +13,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use smallvec::SmallVec;
-
 use self::run::{InRun, Run};
 use crate::event::{DropReason, Event};
 use crate::id::MemberId;
@@ -22,9 +20,9 @@ use crate::proto::codec::StreamKind;
 use crate::proto::frame::{Frame, FrameRef};
 use crate::proto::stream::policy::{GATHER_WAIT_MAX, Sender, Way};
 use crate::raftpb::{ClassCounts, Message, MessageClass, MessageType};
-use crate::runtime::clock::{self, Moment};
+use crate::runtime::clock;
 use crate::runtime::core::Core;
-use crate::runtime::message::{CoreShared, Dirty};
+use crate::runtime::message::Dirty;
 use crate::shared::admission::{Queue, check_form, queue};
 use crate::shared::drops::Told;
 use crate::shared::faults::MessagePath;
@@ -50,11 +48,20 @@ struct SendGuards<'p> {
     pipeline: bool,
 }
 
+impl<'p> SendGuards<'p> {
+    #[inline(always)]
+    fn of(&mut self, peer: &'p PeerShared, kind: StreamKind) -> &mut SendGuard<'p> {
+        match &mut self.senders[kind as usize] {
+            Some(guard) => guard,
+            none => none.insert(peer.sender(kind).begin_run()),
+        }
+    }
+}
+
 /// One call of `send`, on any thread.
 pub(crate) struct SendCall<'a> {
     transport: &'a Arc<TransportShared>,
     current_core: Option<Rc<Core>>,
-    moment: Moment,
     /// Set if the caller is an engine that reads its links itself.
     engine: Option<Sender>,
     /// The caller waits for room and sends again, so a full queue drops nothing.
@@ -63,65 +70,57 @@ pub(crate) struct SendCall<'a> {
     last_drop: Option<DropReason>,
     /// The batch has messages for several peers.
     is_fan_out: bool,
-    /// Cores that were notified: each is woken once per batch.
-    cores_to_wake: SmallVec<[Arc<CoreShared>; 2]>,
+    /// One bit for each core that was notified, so that it is woken once for the call.
+    cores_to_wake: u64,
 }
 
 impl<'a> SendCall<'a> {
+    #[inline]
     pub(crate) fn new(transport: &'a Arc<TransportShared>) -> Self {
         let current_core = Core::current();
-        let moment = match &current_core {
-            Some(core) => core.moment(),
-            None => {
-                transport.cores[0].cpu_users.note_current_thread();
-                Moment { now: clock::now(), is_on_core: false }
-            }
-        };
-        Self::at(transport, current_core, moment)
+        if current_core.is_none() {
+            transport.cores[0].cpu_users.note_current_thread();
+        }
+        Self::at(transport, current_core)
     }
 
     #[inline]
-    fn at(transport: &'a Arc<TransportShared>, current_core: Option<Rc<Core>>, moment: Moment) -> Self {
+    fn at(transport: &'a Arc<TransportShared>, current_core: Option<Rc<Core>>) -> Self {
         Self {
             transport,
             current_core,
-            moment,
             engine: None,
             retries: false,
             sent: Sent::default(),
             last_drop: None,
             is_fan_out: false,
-            cores_to_wake: SmallVec::new(),
+            cores_to_wake: 0,
         }
     }
 
     /// A call whose messages wait for [`SendCall::flush`]. The core of such an engine runs none of its code, and never polls.
     #[inline]
     pub(crate) fn of_engine(transport: &'a Arc<TransportShared>) -> Self {
-        let mut call = Self::at(transport, None, Moment { now: clock::now(), is_on_core: false });
+        let mut call = Self::at(transport, None);
         call.engine = Some(Sender::Engine { is_drained: false });
         call
     }
 
-    pub(crate) const fn that_retries(mut self) -> Self {
-        self.retries = true;
+    pub(crate) const fn that_retries(mut self, retries: bool) -> Self {
+        self.retries = retries;
         self
     }
 
-    /// Writes what an engine has sent to these streams.
-    pub(crate) fn flush(mut self, streams: &[(Arc<PeerShared>, StreamKind)]) {
+    /// Writes what an engine has sent to this stream.
+    #[inline]
+    pub(crate) fn flush(mut self, peer: &Arc<PeerShared>, kind: StreamKind) {
         self.engine = Some(Sender::Engine { is_drained: true });
-        for (peer, kind) in streams {
-            peer.sender(*kind).mark_flushed();
-            let mut guards = SendGuards::default();
-            guards.senders[*kind as usize] = Some(self.begin_run(peer, *kind));
-            self.finish_run(peer, guards);
-            // The write has taken time, which the statistics of the next one count.
-            self.moment.now = clock::now();
-        }
+        peer.sender(kind).mark_flushed();
+        self.finish_stream(peer, kind, &mut peer.sender(kind).begin_run());
     }
 
     /// Sends a request, a response or the bytes of an engine, or returns why that was dropped.
+    #[inline(always)]
     pub(crate) fn send_frame(
         mut self,
         peer: &Arc<PeerShared>,
@@ -129,7 +128,7 @@ impl<'a> SendCall<'a> {
     ) -> Result<(), DropReason> {
         let mut guards = SendGuards::default();
         self.push_through_faults(peer, &mut guards, frame);
-        self.finish_run(peer, guards);
+        self.finish_run(peer, &mut guards);
         self.last_drop.map_or(Ok(()), Err)
     }
 
@@ -139,7 +138,7 @@ impl<'a> SendCall<'a> {
         for frame in frames {
             self.push(peer, &mut guards, frame);
         }
-        self.finish_run(peer, guards);
+        self.finish_run(peer, &mut guards);
     }
 
     /// Sends the messages of groups, which come in one batch for each member. Messages that must be queued are moved.
@@ -159,7 +158,7 @@ impl<'a> SendCall<'a> {
                     self.push_through_faults(&peer, &mut guards, frame);
                 }
             }
-            self.finish_run(&peer, guards);
+            self.finish_run(&peer, &mut guards);
         }
         self.sent
     }
@@ -181,7 +180,7 @@ impl<'a> SendCall<'a> {
         let mut guards = SendGuards::default();
         let done = self.push_run(&peer, &mut guards, run);
         self.is_fan_out |= done < run.all().len();
-        self.finish_run(&peer, guards);
+        self.finish_run(&peer, &mut guards);
         done
     }
 
@@ -199,14 +198,13 @@ impl<'a> SendCall<'a> {
                 break;
             }
             peer.answers.note_sent((*next).borrow());
-            let guard = &mut guards.senders[StreamKind::Msgapp as usize];
+            let has_begun = guards.senders[StreamKind::Msgapp as usize].is_some();
             let takes_appends = || peer.sender(StreamKind::Msgapp).is_up() && !peer.is_engine();
             let begins_appends = || (*next).borrow().is(MessageType::MsgApp) && takes_appends();
             let mut encoded = 0;
             // `push_appends` takes only valid appends of one entry, so they need no `admit`.
-            if !has_faults && (guard.is_some() || begins_appends()) {
-                let guard = guard.get_or_insert_with(|| self.begin_run(peer, StreamKind::Msgapp));
-                encoded = guard.push_appends(rest);
+            if !has_faults && (has_begun || begins_appends()) {
+                encoded = guards.of(peer, StreamKind::Msgapp).push_appends(rest);
                 self.sent.accepted += encoded;
             }
             if encoded == 0 && self.admit(peer, FrameRef::Raft(run.all()[done].borrow())) {
@@ -227,7 +225,7 @@ impl<'a> SendCall<'a> {
         checked.is_ok()
     }
 
-    #[inline]
+    #[inline(always)]
     fn push_through_faults<'p>(
         &mut self,
         peer: &'p PeerShared,
@@ -245,7 +243,7 @@ impl<'a> SendCall<'a> {
 
     #[cold]
     fn delay_by_fault(&mut self, peer: &PeerShared, frame: Frame) {
-        let dropped = peer.hold(MessagePath::Sent, self.moment.now, [frame]);
+        let dropped = peer.hold(MessagePath::Sent, clock::now(), [frame]);
         self.sent.accepted += usize::from(dropped.is_empty());
         for lost in &dropped {
             self.drop_message(peer, DropReason::Injected, Dropped::of(lost.view()));
@@ -253,65 +251,49 @@ impl<'a> SendCall<'a> {
     }
 
     /// Pushes a message into its stream or the pipeline.
+    #[inline(always)]
     fn push<'p>(&mut self, peer: &'p PeerShared, guards: &mut SendGuards<'p>, message: impl Outgoing) {
         let dropped = Dropped::of(message.view());
-        let pushed = queue(peer, message.view(), &self.transport.config).and_then(|queue| match queue {
-            Queue::Stream(kind) => {
-                let guard = &mut guards.senders[kind as usize];
-                guard.get_or_insert_with(|| self.begin_run(peer, kind)).push(message)
-            }
-            Queue::Pipeline => {
+        let pushed = match queue(peer, message.view(), &self.transport.config) {
+            Ok(Queue::Stream(kind)) => guards.of(peer, kind).push(message),
+            Ok(Queue::Pipeline) => {
                 guards.pipeline = true;
                 peer.post(message.into_frame().into_raft().expect("no other kind is posted"))
             }
-        });
+            Err(reason) => Err(reason),
+        };
         match pushed {
             Ok(()) => self.sent.accepted += 1,
-            // The message was merged into a queued heartbeat.
-            Err(reason @ DropReason::Superseded) => {
-                self.sent.accepted += 1;
-                self.count_drop(peer, reason, dropped);
-            }
-            Err(reason @ DropReason::LaneFull(_)) if self.retries => self.last_drop = Some(reason),
-            Err(reason) => self.drop_message(peer, reason, dropped),
+            Err(reason) => self.handle_refusal(peer, reason, dropped),
         }
     }
 
-    /// For peers of another core, a core counts as an ordinary thread, because work left to that other core
-    /// costs a wake-up.
-    fn begin_run<'p>(&self, peer: &'p PeerShared, kind: StreamKind) -> SendGuard<'p> {
-        let is_on_other_core = self.current_core.is_some() && self.core_of(peer).is_none();
-        let moment =
-            if is_on_other_core { Moment { now: clock::now(), is_on_core: false } } else { self.moment };
-        peer.sender(kind).begin_run(moment)
+    #[cold]
+    fn handle_refusal(&mut self, peer: &PeerShared, reason: DropReason, dropped: Dropped) {
+        match reason {
+            // The message was merged into a queued heartbeat.
+            DropReason::Superseded => {
+                self.sent.accepted += 1;
+                self.count_drop(peer, reason, dropped);
+            }
+            DropReason::LaneFull(_) if self.retries => self.last_drop = Some(reason),
+            _ => self.drop_message(peer, reason, dropped),
+        }
     }
 
-    /// The peer's core, if this thread is that core.
+    /// The peer's core, if this thread is that core. For other peers a core is an ordinary thread.
     fn core_of(&self, peer: &PeerShared) -> Option<&Rc<Core>> {
         self.current_core.as_ref().filter(|core| Arc::ptr_eq(&core.shared, &peer.core))
     }
 
-    fn finish_run(&mut self, peer: &Arc<PeerShared>, guards: SendGuards<'_>) {
+    #[inline(always)]
+    fn finish_run(&mut self, peer: &Arc<PeerShared>, guards: &mut SendGuards<'_>) {
         if guards.pipeline {
             self.notify_pipeline(peer);
         }
-        for (kind, guard) in StreamKind::ALL.into_iter().zip(guards.senders) {
-            let Some(guard) = guard else { continue };
-            let sender = match (self.engine, self.core_of(peer)) {
-                (Some(engine), _) => engine,
-                (None, Some(core)) => Sender::OwnCore { is_first_of_turn: core.begin_batch() },
-                (None, None) => {
-                    Sender::Thread { is_single_message: self.sent.accepted == 1 && !self.is_fan_out }
-                }
-            };
-            match guard.finish(sender) {
-                Remaining::Nothing => {}
-                Remaining::NewWork => self.leave_to_core(peer, kind),
-                Remaining::NotifiedWork => self.wake_later(peer),
-                Remaining::Gathered => {
-                    peer.post_dirty(Dirty::Stream(kind));
-                    peer.core.wake_timer.fire_by(self.moment.now + GATHER_WAIT_MAX);
-                }
+        for kind in StreamKind::ALL {
+            if let Some(guard) = &mut guards.senders[kind as usize] {
+                self.finish_stream(peer, kind, guard);
             }
         }
         // The peer has no task any more that would report the drops of this call. That is not done here, because a payload that
@@ -321,7 +303,25 @@ impl<'a> SendCall<'a> {
         }
     }
 
+    fn finish_stream(&mut self, peer: &Arc<PeerShared>, kind: StreamKind, guard: &mut SendGuard<'_>) {
+        let sender = match (self.engine, self.core_of(peer)) {
+            (Some(engine), _) => engine,
+            (None, Some(core)) => Sender::OwnCore { is_first_of_turn: core.begin_batch() },
+            (None, None) => Sender::Thread { is_single_message: self.sent.accepted == 1 && !self.is_fan_out },
+        };
+        match guard.finish(sender) {
+            Remaining::Nothing => {}
+            Remaining::NewWork => self.leave_to_core(peer, kind),
+            Remaining::NotifiedWork => self.wake_later(peer),
+            Remaining::Gathered => {
+                peer.post_dirty(Dirty::Stream(kind));
+                peer.core.wake_timer.fire_by(clock::now() + GATHER_WAIT_MAX);
+            }
+        }
+    }
+
     /// Leaves a write to the core: directly on the peer's own core, by a message from other threads.
+    #[inline(never)]
     fn leave_to_core(&mut self, peer: &Arc<PeerShared>, kind: StreamKind) {
         let slot = peer.slot.load(Ordering::Acquire);
         match self.core_of(peer) {
@@ -339,6 +339,7 @@ impl<'a> SendCall<'a> {
 
     /// Notifies the core that there are messages to post. This uses a message even on the peer's own core,
     /// because a task must not start in the middle of this call.
+    #[cold]
     fn notify_pipeline(&mut self, to: &PeerShared) {
         let mut guard = to.pipeline.lock();
         let is_new = guard.announce();
@@ -353,13 +354,15 @@ impl<'a> SendCall<'a> {
     }
 
     fn wake_later(&mut self, to: &PeerShared) {
-        if !self.cores_to_wake.iter().any(|core| Arc::ptr_eq(core, &to.core)) {
-            self.cores_to_wake.push(Arc::clone(&to.core));
+        match 1_u64.checked_shl(to.core.index as u32) {
+            Some(bit) => self.cores_to_wake |= bit,
+            None => to.core.doorbell.ring(),
         }
     }
 
     /// Drops messages to an unknown member. No core owns it, so the observer is called here, and a lost
     /// snapshot is reported to raft on the first core.
+    #[cold]
     fn drop_unknown(&mut self, to: MemberId, counts: ClassCounts) {
         self.sent.dropped += counts.total();
         let shared = self.transport;
@@ -371,6 +374,7 @@ impl<'a> SendCall<'a> {
         }
     }
 
+    #[cold]
     fn drop_message(&mut self, to: &PeerShared, reason: DropReason, dropped: Dropped) {
         self.sent.dropped += 1;
         self.last_drop = Some(reason);
@@ -391,9 +395,12 @@ impl<'a> SendCall<'a> {
 
 impl Drop for SendCall<'_> {
     /// On drop, so that the cores are woken even if the application's iterator panics.
+    #[inline]
     fn drop(&mut self) {
-        for core in &self.cores_to_wake {
-            core.doorbell.ring();
+        while self.cores_to_wake != 0 {
+            let index = self.cores_to_wake.trailing_zeros();
+            self.cores_to_wake ^= 1 << index;
+            self.transport.cores[index as usize].doorbell.ring();
         }
     }
 }
@@ -406,6 +413,7 @@ struct Dropped {
 }
 
 impl Dropped {
+    #[inline(always)]
     fn of(frame: FrameRef<'_>) -> Self {
         let told = match frame {
             FrameRef::Raft(_) | FrameRef::Rpc(_) => Told::Raft,

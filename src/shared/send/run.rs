@@ -87,14 +87,14 @@ impl Outgoing for &mut Frame {
     }
 }
 
-/// The caller keeps the frame, to send it again if it is refused.
-impl Outgoing for &Frame {
+/// The message of an engine, on the stream of its priority.
+impl Outgoing for (StreamKind, &mut Bytes) {
     #[inline]
     fn view(&self) -> FrameRef<'_> {
-        Frame::view(self)
+        FrameRef::Bytes(self.0, self.1)
     }
 
     fn into_frame(self) -> Frame {
-        self.clone()
+        Frame::Bytes(self.0, std::mem::take(self.1))
     }
 }

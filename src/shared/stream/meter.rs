@@ -11,6 +11,7 @@ use crate::proto::stats::FollowerStats;
 use crate::proto::stream::Flushed;
 use crate::raftpb::MessageClass;
 use crate::runtime::clock;
+use crate::shared::sampler::Sampler;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Meters {
@@ -25,11 +26,14 @@ pub(crate) struct Meters {
 pub(super) struct Meter {
     meters: Meters,
     kind: StreamKind,
-    /// When the oldest message that is not in flight was encoded.
+    sampler: Sampler,
+    /// When the oldest message that is not in flight was encoded, if its write is timed.
     encoded_at: Option<Instant>,
-    /// When the write in flight began, and how long its oldest message had waited after encoding.
+    /// When the write in flight began, if it is timed.
     began: Option<Instant>,
+    /// How long the last timed write has waited after encoding, and how long it has taken.
     encoded: Duration,
+    written: Duration,
     /// Not in the metrics yet.
     sent: Sent,
 }
@@ -45,46 +49,68 @@ struct Sent {
 
 impl Meter {
     pub(super) fn new(meters: Meters, kind: StreamKind) -> Self {
-        Self { meters, kind, encoded_at: None, began: None, encoded: Duration::ZERO, sent: Sent::default() }
+        Self {
+            meters,
+            kind,
+            encoded_at: None,
+            began: None,
+            encoded: Duration::ZERO,
+            written: Duration::ZERO,
+            sampler: Sampler::default(),
+            sent: Sent::default(),
+        }
     }
 
-    /// Messages were encoded at `now`, of which the oldest was queued at `since`.
-    pub(super) fn dequeued(&mut self, since: Option<Instant>, now: Instant, messages: usize) {
-        let queued = now.saturating_duration_since(since.unwrap_or(now));
+    /// Messages were encoded, of which the oldest was queued at `since`.
+    pub(super) fn dequeued(&mut self, since: Option<Instant>, messages: usize) {
+        let queued = since.map_or(Duration::ZERO, |since| clock::now().saturating_duration_since(since));
         self.meters.stages.record(Stage::Queued, queued, messages);
-        self.encoded(now);
+        self.encoded();
     }
 
-    pub(super) fn encoded(&mut self, now: Instant) {
-        self.encoded_at.get_or_insert(now);
+    #[inline]
+    pub(super) fn encoded(&mut self) {
+        if self.sampler.is_due() {
+            self.encoded_at.get_or_insert_with(clock::now);
+        }
     }
 
     /// A write of `flushed` begins.
-    pub(super) fn leaves(&mut self, flushed: &Flushed, now: Instant) {
+    #[inline]
+    pub(super) fn leaves(&mut self, flushed: &Flushed) {
         let messages = flushed.messages.total();
-        self.began = Some(now);
-        self.encoded = now.saturating_duration_since(self.encoded_at.take().unwrap_or(now));
         self.sent.bytes += flushed.bytes;
         self.sent.flushes.add(flushed.reason as usize, messages);
-        if messages > 0 {
-            self.meters.stages.record(Stage::Encoded, self.encoded, messages);
+        if self.sampler.is_due() {
+            let now = *self.began.insert(clock::now());
+            self.encoded = now.saturating_duration_since(self.encoded_at.take().unwrap_or(now));
         }
+        self.sampler.advance();
+        self.meters.stages.record(Stage::Encoded, self.encoded, messages);
     }
 
     /// The kernel has accepted all of `flushed`.
-    pub(super) fn written(&mut self, flushed: &Flushed, now: Instant) {
-        let messages = flushed.messages.total();
-        if messages == 0 {
-            return;
+    #[inline]
+    pub(super) fn written(&mut self, flushed: &Flushed) {
+        if let Some(began) = self.began.take() {
+            self.written = clock::now().saturating_duration_since(began);
         }
-        let written = now.saturating_duration_since(self.began.take().unwrap_or(now));
-        self.meters.stages.record(Stage::Written, written, messages);
+        self.meters.stages.record(Stage::Written, self.written, flushed.messages.total());
         let appends = flushed.messages.get(MessageClass::Append) as u64;
-        if self.kind == StreamKind::Msgapp {
-            self.sent.follower.success(appends, self.encoded + written);
+        if appends > 0 && self.kind == StreamKind::Msgapp {
+            self.sent.follower.success(appends, self.encoded + self.written);
         }
         self.sent.appends += appends;
         self.sent.append_bytes += flushed.append_bytes;
+    }
+
+    /// A write that lasts across a tick is timed from there, so that no stall is missed.
+    pub(super) fn tick(&mut self, is_writing: bool) {
+        self.sampler.tick();
+        if is_writing {
+            self.began.get_or_insert_with(clock::now);
+        }
+        self.publish();
     }
 
     pub(super) fn compressed(&self, sizes: Sizes) {
@@ -93,10 +119,11 @@ impl Meter {
 
     pub(super) fn detach(&mut self) {
         self.encoded_at = None;
+        self.began = None;
         self.publish();
     }
 
-    pub(super) fn publish(&mut self) {
+    fn publish(&mut self) {
         let Sent { bytes, flushes, appends, append_bytes, follower } = std::mem::take(&mut self.sent);
         if bytes > 0 {
             self.meters.peer.sent_bytes.add(bytes);

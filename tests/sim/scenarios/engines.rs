@@ -14,6 +14,7 @@ use crate::wire::Fault;
 use crate::world::World;
 
 const BULK: Topic = Topic::Bytes(Priority::Bulk);
+const URGENT: Topic = Topic::Bytes(Priority::Urgent);
 
 /// Member 0 runs on a thread, and member 1 as a task.
 fn start() -> World {
@@ -94,10 +95,10 @@ pub(super) fn an_engine_that_blocks_for_a_minute_delays_only_its_own_input() {
 #[test]
 fn an_urgent_message_and_a_local_input_overtake_a_backlog_of_bulk_messages() {
     let world = start();
-    let urgent = Topic::Bytes(Priority::Urgent);
-    // A thread looks for new input every 500 µs, and a task with a backlog every 10 ms. Each input takes 2 µs.
-    for (member, overtaken_after) in [(0, 1_000), (1, 6_000)] {
-        let before = [BULK, urgent].map(delivered);
+    // An engine looks for new input every 500 µs, and each input takes 2 µs.
+    let overtaken_after = 1_000;
+    for member in [0, 1] {
+        let before = [BULK, URGENT].map(delivered);
         block(Some(member));
         world.send(1 - member, &[member], BULK, 10_000, 0);
         world.run_for(ms(400));
@@ -105,9 +106,9 @@ fn an_urgent_message_and_a_local_input_overtake_a_backlog_of_bulk_messages() {
         while delivered(BULK) == before[0] {
             world.run_for(us(100));
         }
-        world.send(1 - member, &[member], urgent, 1, 0);
+        world.send(1 - member, &[member], URGENT, 1, 0);
         engine(&world, member).post(move |_| assert!(delivered(BULK) - before[0] < overtaken_after));
-        while delivered(urgent) == before[1] {
+        while delivered(URGENT) == before[1] {
             world.run_for(us(100));
         }
         assert!(delivered(BULK) - before[0] < overtaken_after);
@@ -143,11 +144,13 @@ fn room_follows_a_full_queue_without_waiting_for_a_tick() {
 }
 
 #[test]
-pub(super) fn a_lease_follows_the_messages_that_wait_at_the_core() {
-    let world = start();
+pub(super) fn an_engine_reads_after_the_messages_that_wait_at_the_core() {
+    // The engine has handled all its input before this core can offer more.
+    let mut world = start();
+    world.plan.wake_delay = ms(15);
     let send = |count| {
-        world.send(0, &[1], BULK, count, 0);
-        world.run_for(ms(10));
+        world.send(0, &[1], URGENT, count, 0);
+        world.run_for(ms(70));
     };
     let delay = raftring::Fault::Delay { min: ms(1), max: ms(1) };
     world.nodes[1].transport().inject(Injection::new(delay).side(Side::Receiving)).expect("it is valid");
@@ -157,15 +160,17 @@ pub(super) fn a_lease_follows_the_messages_that_wait_at_the_core() {
     send(4_096);
     send(1);
     world.nodes[1].transport().mend_all();
-    world.run_for(ms(10));
+    world.run_for(ms(70));
+    // The core reads the first of these, and must not leave the second one to the engine.
+    send(1);
     send(1);
     block(None);
     settle(&world);
-    assert_eq!(delivered(BULK), 4_099);
+    assert_eq!(delivered(URGENT), 4_100);
 }
 
 #[test]
-pub(super) fn the_rest_of_a_closed_link_does_not_follow_the_next_one() {
+fn the_rest_of_a_closed_link_does_not_follow_the_next_one() {
     let world = start();
     block(Some(1));
     world.send(0, &[1], BULK, 100, 10_000);

@@ -1,9 +1,10 @@
 use std::time::Duration;
 
 use raftring::{
-    Bytes, Config, DropReason, Input, Peers, Priority, Refused, SendError, StreamKind, TokioInputs,
+    Bytes, Config, Cores, CoresConfig, DropReason, Input, Peers, Priority, Refused, RequestError, SendError,
+    StreamKind, TokioInputs, Transport,
 };
-use raftring_testkit::PATIENCE;
+use raftring_testkit::{PATIENCE, eventually};
 use tokio::time::timeout;
 
 use super::{config, connect, number_of, numbered};
@@ -117,4 +118,87 @@ async fn a_send_that_waits_ends_with_its_peer() {
     transport.remove_peer(2);
     let error = timeout(PATIENCE, sender).await.expect("it is woken").expect("no panic");
     assert!(matches!(error, SendError::UnknownPeer | SendError::NotConnected), "{error}");
+}
+
+/// A message of each priority makes the engine of the first node the reader of its links, and takes their first credits.
+async fn greet([(_, inputs), (peers, _)]: &mut [Node; 2]) {
+    for priority in [Priority::Bulk, Priority::Urgent] {
+        peers.try_send(1, priority, "hello").expect("there is room");
+        message(inputs).await;
+    }
+}
+
+/// Method: the runtime never runs, so no event reaches the task.
+#[tokio::test]
+async fn try_receive_finds_what_has_arrived_without_the_runtime() {
+    let mut nodes = pair("http", |_| ()).await;
+    greet(&mut nodes).await;
+    let [(_, inputs), (peers, _)] = &mut nodes;
+    eventually(|| {
+        while inputs.try_receive().is_some() {}
+        peers.try_send(1, Priority::Bulk, "now").expect("there is room");
+        peers.flush();
+        inputs.try_receive().is_some()
+    });
+}
+
+#[tokio::test]
+async fn bulk_requests_have_a_limit_in_bytes_and_do_not_precede_urgent_input() {
+    let mut nodes = pair("http", |_| ()).await;
+    greet(&mut nodes).await;
+    let [(_, inputs), (peers, _)] = &mut nodes;
+    let request = |kind, bytes| peers.transport().request(1, kind, vec![0; bytes], PATIENCE).expect("a link");
+    // The engine is away, so the core queues the requests. A refusal shows that the earlier ones have arrived.
+    for kind in [StreamKind::Msgapp, StreamKind::Message] {
+        let _waiting = request(kind, (16 << 20) + usize::from(kind == StreamKind::Message));
+        assert_eq!(request(kind, 1).await, Err(RequestError::Refused));
+    }
+    for bytes in [(16 << 20) + 1, 16 << 20] {
+        assert!(matches!(receive(inputs).await, Input::Request { body, .. } if body.len() == bytes));
+    }
+}
+
+#[test]
+fn an_engine_takes_its_flusher_and_its_links_to_another_runtime() {
+    let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+    let idle = runtime();
+    let [(peers, mut inputs), two] = idle.block_on(pair("http", |_| ()));
+    runtime().block_on(async {
+        tokio::spawn(echo(two));
+        // With a tick of a core for each message, these would take more than ten minutes.
+        let round_trips = async {
+            for _ in 0..7_000 {
+                peers.try_send(2, Priority::Bulk, "ping").expect("there is room");
+                message(&mut inputs).await;
+            }
+        };
+        timeout(PATIENCE, round_trips).await.expect("no message waits for a tick");
+    });
+}
+
+/// tokio's budget would end a task's turn after 128 sockets.
+#[tokio::test]
+#[ignore = "long"]
+async fn one_look_reads_the_links_of_a_hundred_peers() {
+    let cores = Cores::start(&CoresConfig::unpinned(1)).expect("a core");
+    let (peers, mut inputs) = TokioInputs::<()>::start(config(1)).await.expect("it starts");
+    let others = Vec::from_iter((2..102).map(|id| {
+        let other =
+            Transport::start_engine(config(id), &cores, |_, _, all: &[Bytes]| all.len()).expect("it starts");
+        for (from, to) in [(peers.transport(), &other), (&other, peers.transport())] {
+            from.add_peer(to.id(), [format!("http://{}", to.local_addrs()[0])]).expect("a valid peer");
+        }
+        other.stop_on_drop()
+    }));
+    eventually(|| {
+        while inputs.try_receive().is_some() {}
+        for other in &others {
+            for priority in [Priority::Bulk, Priority::Urgent] {
+                let _ = other.send_bytes(1, priority, "hello");
+            }
+        }
+        std::thread::sleep(Duration::from_millis(20));
+        std::iter::from_fn(|| inputs.try_receive()).filter(|it| matches!(it, Input::Message { .. })).count()
+            == 200
+    });
 }

@@ -12,7 +12,7 @@ use crate::proto::codec::append::AppendHead;
 use crate::proto::codec::stream::Decoding;
 use crate::proto::codec::{Batch, DecodeError, Decoded, FrameLimits, StreamKind};
 use crate::proto::compression::BODY_BYTES_MAX;
-use crate::proto::frame::Frame;
+use crate::proto::link::credit;
 use crate::raftpb::Entry;
 
 /// A frame may exceed `FrameLimits::frame_bytes_max` by the framing around its messages.
@@ -31,6 +31,12 @@ pub struct LinkDecoder {
     /// The limit in the last credit frame.
     pub(crate) credit: u64,
     pub(crate) is_peer_discarding: bool,
+    /// The last echo that the caller has not taken.
+    pub(crate) echo: Option<u8>,
+    /// The reason in the last frame of the link, once that has arrived.
+    pub(crate) end: Option<String>,
+    /// The [cost](credit) of all messages of an engine.
+    pub(crate) cost: u64,
     pub(crate) accepts_compressed: bool,
     /// The body of a compressed frame. Nothing more is decoded until the caller has taken it.
     pub(crate) compressed: Option<Bytes>,
@@ -77,6 +83,9 @@ impl LinkDecoder {
             inside: Inside::None,
             credit: 0,
             is_peer_discarding: false,
+            echo: None,
+            end: None,
+            cost: 0,
             accepts_compressed: false,
             compressed: None,
         }
@@ -87,35 +96,50 @@ impl LinkDecoder {
     /// # Errors
     /// As for that method.
     pub fn decode(&mut self, bytes: &Bytes, out: &mut Batch) -> Result<LinkDecoded, DecodeError> {
+        let decoded = self.decode_units(bytes, out)?;
+        Ok(LinkDecoded { decoded, echo: self.echo.take(), end: self.end.take() })
+    }
+
+    /// Like [`LinkDecoder::decode`], but leaves an echo or the end in their fields.
+    #[inline]
+    pub(crate) fn decode_units(&mut self, bytes: &Bytes, out: &mut Batch) -> Result<Decoded, DecodeError> {
         let mut step = Decoding::new(bytes, out);
-        let mut result = LinkDecoded::default();
-        while result.end.is_none() && self.compressed.is_none() {
-            let front = step.front();
-            let unit = self.next_unit(front)?;
-            if unit > front.len() {
+        if self.is_inside_frame() {
+            self.continue_frame(&mut step)?;
+        }
+        while let Some(head) = parse_head(step.front())
+            && !self.is_inside_frame()
+            && self.end.is_none()
+            && self.compressed.is_none()
+        {
+            let unit = self.first_unit(head)?;
+            if unit > step.front().len() {
                 break;
             }
-            match std::mem::take(&mut self.inside) {
-                Inside::None => self.decode_frame(unit, &mut step, &mut result)?,
-                Inside::Append(append) => self.decode_append(append, &mut step)?,
-                Inside::Run(left, head) => self.decode_run(left, head, &mut step)?,
-                Inside::Skipped(left) => {
-                    let count = left.min(front.len());
-                    step.done.consumed += count;
-                    self.skip(left - count);
-                }
-            }
+            self.decode_frame(head, unit, &mut step)?;
         }
-        Ok(LinkDecoded { decoded: step.done, ..result })
+        Ok(step.done)
+    }
+
+    #[inline(never)]
+    fn continue_frame(&mut self, step: &mut Decoding<'_>) -> Result<(), DecodeError> {
+        match std::mem::take(&mut self.inside) {
+            Inside::None => {}
+            Inside::Append(append) => self.decode_append(append, step)?,
+            Inside::Run(left, head) => self.decode_run(left, head, step)?,
+            Inside::Skipped(left) => self.skip(left, step),
+        }
+        Ok(())
     }
 
     /// As [`Decoder::next_unit`](crate::proto::codec::Decoder::next_unit).
     ///
     /// # Errors
     /// If a frame exceeds the limits, has an unknown type, or a size that does not fit its contents.
+    #[inline]
     pub fn next_unit(&self, front: &[u8]) -> Result<usize, DecodeError> {
         match &self.inside {
-            Inside::None => self.next_frame(front),
+            Inside::None => parse_head(front).map_or(Ok(HEAD_BYTES), |head| self.first_unit(head)),
             Inside::Append(append) => next_part(APPEND, ENTRY_BYTES, append.left, front),
             Inside::Run(left, _) => next_part(RUN, RUN_MESSAGE_BYTES, *left, front),
             Inside::Skipped(_) => Ok(1),
@@ -136,8 +160,8 @@ impl LinkDecoder {
     }
 
     /// The size of a frame, or of its first unit.
-    fn next_frame(&self, front: &[u8]) -> Result<usize, DecodeError> {
-        let Some((size, kind, _)) = parse_head(front) else { return Ok(HEAD_BYTES) };
+    #[inline(always)]
+    fn first_unit(&self, (size, kind, _): (usize, u8, u8)) -> Result<usize, DecodeError> {
         if size > self.limits.frame_bytes_max.saturating_add(FRAME_OVERHEAD_MAX) {
             return Err(DecodeError::FrameOverLimit { len: size as u64, max: self.limits.frame_bytes_max });
         }
@@ -159,22 +183,21 @@ impl LinkDecoder {
     }
 
     /// Decodes the first `unit` bytes of a frame, and what follows of an append or a run.
+    #[inline(always)]
     fn decode_frame(
         &mut self,
+        (size, kind, flags): (usize, u8, u8),
         unit: usize,
         step: &mut Decoding<'_>,
-        result: &mut LinkDecoded,
     ) -> Result<(), DecodeError> {
-        let front = &step.front()[..unit];
-        let Some((size, kind, flags)) = parse_head(front) else { return Ok(()) };
-        let body = &front[HEAD_BYTES..];
+        let body = &step.front()[HEAD_BYTES..unit];
         let left = size - body.len();
         let (from, to) = (self.remote, self.local);
         let start = step.done.consumed;
         step.done.consumed += unit;
         match kind {
             // Only messages have a group.
-            APPEND | RUN if integers(body) != [0] => self.skip(left),
+            APPEND | RUN if integers(body) != [0] => self.skip(left, step),
             APPEND => {
                 let [_, term, log_term, index, commit] = integers(body);
                 let head = AppendHead { from, to, term, log_term, index, commit };
@@ -198,7 +221,8 @@ impl LinkDecoder {
             OPAQUE => {
                 let stream = if flags & IS_BULK == 0 { StreamKind::Message } else { StreamKind::Msgapp };
                 let bytes = step.bytes.slice(start + HEAD_BYTES..start + unit);
-                step.out.push_frame(Frame::Bytes(stream, bytes), [from.0, to.0]);
+                self.cost += credit::cost(1, size);
+                step.out.push_bytes(stream, bytes, [from.0, to.0]);
                 step.done.message_bytes += unit;
             }
             HEARTBEAT => step.count_link_heartbeat(unit),
@@ -206,18 +230,21 @@ impl LinkDecoder {
             COMPRESSED => self.compressed = Some(step.bytes.slice(start + HEAD_BYTES..start + unit)),
             DISCARDING => {
                 self.is_peer_discarding = true;
-                self.skip(left);
+                self.skip(left, step);
             }
-            ECHO => result.echo = Some(flags),
-            END => result.end = Some(String::from_utf8_lossy(body).into_owned()),
-            _ => self.skip(left),
+            ECHO => self.echo = Some(flags),
+            END => self.end = Some(String::from_utf8_lossy(body).into_owned()),
+            _ => self.skip(left, step),
         }
         Ok(())
     }
 
-    fn skip(&mut self, left: usize) {
-        if left > 0 {
-            self.inside = Inside::Skipped(left);
+    #[cold]
+    fn skip(&mut self, left: usize, step: &mut Decoding<'_>) {
+        let count = left.min(step.front().len());
+        step.done.consumed += count;
+        if left > count {
+            self.inside = Inside::Skipped(left - count);
         }
     }
 

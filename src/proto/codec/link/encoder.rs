@@ -62,7 +62,7 @@ impl LinkEncoder {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     pub(crate) fn encode_frame(&self, frame: FrameRef<'_>, sink: &mut impl Sink) -> usize {
         match frame {
             FrameRef::Raft(message) if self.fits_append_frame(message) => put_append(message, sink),
@@ -202,9 +202,18 @@ fn message_front(group: GroupId) -> impl Fn(usize) -> [u8; MESSAGE_FRONT_BYTES] 
 
 fn put_opaque(kind: StreamKind, bytes: &Bytes, sink: &mut impl Sink) -> usize {
     let flags = if kind == StreamKind::Msgapp { IS_BULK } else { 0 };
-    sink.put_slice(&frame_head(OPAQUE, flags, bytes.len()));
-    sink.put_bytes(bytes);
-    HEAD_BYTES + bytes.len()
+    let head = frame_head(OPAQUE, flags, bytes.len());
+    let size = HEAD_BYTES + bytes.len();
+    if size <= SPARE_MAX {
+        let (front, body) = sink.spare(size)[..size].split_at_mut(HEAD_BYTES);
+        front.copy_from_slice(&head);
+        copy_short(body, bytes);
+        sink.commit(size);
+    } else {
+        sink.put_slice(&head);
+        sink.put_bytes(bytes);
+    }
+    size
 }
 
 /// Whether the data of `entry` is copied, in a run of appends.

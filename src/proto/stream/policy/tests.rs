@@ -3,7 +3,6 @@ use super::*;
 const INTERVAL: Duration = Duration::from_micros(5);
 const WRITE: Duration = Duration::from_micros(10);
 const BATCH: usize = 6 << 10;
-const BATCH_OF_THREAD: Sender = Sender::Thread { is_single_message: false };
 
 /// A sending thread, and the bytes that wait at each of its peers.
 struct Thread {
@@ -27,7 +26,7 @@ impl Thread {
         self.now += pause;
         let (policy, waiting) = &mut self.peers[peer];
         *waiting += bytes;
-        let decision = policy.who_writes(BATCH_OF_THREAD, *waiting, self.now, &mut self.rate, || 0);
+        let decision = policy.who_writes(false, *waiting, self.now, &mut self.rate, || 0);
         if decision == Write::Here {
             let began = self.now;
             self.now += WRITE;
@@ -46,7 +45,7 @@ impl Thread {
     /// The core checks after a pause.
     fn look(&mut self, pause: Duration) {
         let (policy, waiting) = &mut self.peers[0];
-        policy.handle_notified(self.now + pause);
+        policy.handle_notified(|| self.now + pause);
         *waiting = 0;
     }
 

@@ -54,10 +54,10 @@ impl Expansion {
             self.piece = None;
             return Ok(0);
         }
-        let (mut block, room) = reader.lend();
+        let room = reader.spare();
         let count = room.len().min(piece.len());
-        piece.copy_to_slice(&mut block[room.start..][..count]);
-        reader.begin_read(now, block, count)?;
+        piece.copy_to_slice(&mut room[..count]);
+        reader.commit(now, count)?;
         self.bytes_in_turn += count;
         Ok(count)
     }
@@ -65,6 +65,7 @@ impl Expansion {
 
 impl StreamReader {
     /// Decodes the current compressed frame, until it ends or has brought a message.
+    #[inline(never)]
     pub(super) fn decode_compressed(&mut self, now: Instant, out: &mut Batch) -> Result<(), ReadError> {
         let (FrameDecoder::Link(decoder), Some(expansion)) = (&mut self.decoder, &mut self.expansion) else {
             return Err(INVALID);
@@ -79,8 +80,8 @@ impl StreamReader {
                 self.received.link_heartbeat_bytes += received.link_heartbeat_bytes;
                 self.received.screened += received.screened;
                 self.link_heartbeats += std::mem::take(&mut reader.link_heartbeats);
-                decoder.is_peer_discarding |= reader.is_peer_discarding();
-                self.echo = reader.take_echo().or(self.echo);
+                decoder.is_peer_discarding |= reader.link().is_some_and(|link| link.is_peer_discarding);
+                decoder.echo = reader.take_echo().or(decoder.echo);
             }
             self.slow.bytes += step? as u64;
             if expansion.piece.is_none() {
