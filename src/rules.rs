@@ -41,6 +41,8 @@ pub enum Rule {
     SinglesShareWrites,
     /// A backlog that the core's own tasks feed is written directly.
     BacklogCatchesUp,
+    /// So is its encoded tail, which returns the stream to direct writes.
+    BacklogEndsDirectly,
 
     /// A new message is offered only after those that wait.
     WaitingGoFirst,

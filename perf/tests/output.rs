@@ -181,8 +181,8 @@ fn an_overview_names_each_cause_of_failed_runs_once_and_what_it_skips() {
     assert!(!output.status.success() && directory.join("overview.html").exists(), "{errors}");
     let of_baseline: Vec<&str> = errors.lines().filter(|line| line.starts_with("false ")).collect();
     let expected = [
-        "false load --followers 3 --rate 100M, the first of 9 runs: exit status: 1",
-        "false load --followers 15 --rate 5%, the first of 2 runs: the highest rate of false was not measured",
+        "false load --followers 3 --rate 100M, the first of 11 runs: exit status: 1",
+        "false load --followers 15 --rate 0.5cpu, the first of 3 runs: the cost of a proposal with false was not measured",
     ];
     assert_eq!(of_baseline, expected);
     let of_engine = errors.lines().find(|line| line.starts_with("raftring engine "));

@@ -1,6 +1,5 @@
 //! The sending end of an engine that reads its links itself, and the list of streams that it has not flushed.
 
-use std::collections::VecDeque;
 use std::fmt;
 use std::sync::Arc;
 use std::task::Waker;
@@ -10,7 +9,9 @@ use bytes::Bytes;
 use crate::engine::SendError;
 use crate::id::MemberId;
 use crate::proto::codec::StreamKind;
+use crate::proto::stream::round_robin::Slices;
 use crate::raftpb::Priority;
+use crate::runtime::clock;
 use crate::shared::peer::PeerShared;
 use crate::shared::send::SendCall;
 use crate::sync::{Mutex, Presence};
@@ -19,7 +20,8 @@ use crate::transport::{Transport, UntilUp, send_result};
 /// Sends an engine's messages. Clones refer to the same transport, and any thread or task may use them.
 ///
 /// Messages are encoded at once, and **written when the engine has no more input**, so that all answers to a burst share one write.
-/// They leave earlier if 56 KiB wait for one peer, or if the engine has had input for 500 µs. If the engine blocks and has not called
+/// They leave earlier if 56 KiB wait for one peer, or if the engine has had input for 500 µs. With many peers the engine
+/// reads between its writes. If the engine blocks and has not called
 /// [`Peers::flush`], they leave within 100 ms. While it sleeps in `Inputs::receive`, the message of another thread is written at once.
 #[derive(Clone)]
 pub struct Peers {
@@ -35,7 +37,7 @@ struct Shared {
 #[derive(Default)]
 struct Unflushed {
     /// Each stream is here at most once.
-    streams: VecDeque<(Arc<PeerShared>, StreamKind)>,
+    streams: Slices<(Arc<PeerShared>, StreamKind)>,
     /// The number of the last task that was started to flush, and its waker. It runs when the sender's task has yielded.
     flusher: Option<(u64, Waker)>,
 }
@@ -113,9 +115,9 @@ impl Peers {
 
     fn list(&self, peer: &Arc<PeerShared>, kind: StreamKind) {
         let mut unflushed = self.shared.unflushed.lock();
-        unflushed.streams.push_back((Arc::clone(peer), kind));
+        unflushed.streams.waiting.push_back((Arc::clone(peer), kind));
         match &unflushed.flusher {
-            Some((_, waker)) if unflushed.streams.len() == 1 => waker.wake_by_ref(),
+            Some((_, waker)) if unflushed.streams.waiting.len() == 1 => waker.wake_by_ref(),
             // A thread flushes after it has begun to wait, so this is another thread.
             None if self.shared.presence.is_waiting() => {
                 drop(unflushed);
@@ -137,23 +139,32 @@ impl Peers {
     /// Writes what was sent, without blocking. Call this before the engine blocks elsewhere, as in `fsync`, so that the peers work
     /// meanwhile.
     pub fn flush(&self) {
-        self.write_listed();
+        let listed = self.shared.unflushed.lock().streams.waiting.len();
+        for _ in 0..listed {
+            let Some(stream) = self.shared.unflushed.lock().streams.take() else { return };
+            self.write(stream);
+        }
     }
 
-    /// Writes the streams that are listed now. Returns true if other threads have listed more meanwhile.
-    pub(super) fn write_listed(&self) -> bool {
-        let mut limit = usize::MAX;
+    /// Writes streams round robin for one time slice. Returns true if more are left.
+    pub(super) fn write_slice(&self) -> bool {
         loop {
             let mut unflushed = self.shared.unflushed.lock();
-            let Some((peer, kind)) = unflushed.streams.pop_front() else { return false };
-            let left = unflushed.streams.len();
+            let streams = &mut unflushed.streams;
+            let is_last = streams.is_trivial();
+            let next = if is_last { streams.take() } else { streams.next(clock::now()) };
+            let Some(stream) = next else { return streams.is_active() };
             drop(unflushed);
-            SendCall::of_engine(&self.transport.shared).flush(&peer, kind);
-            limit = left.min(limit - 1);
-            if limit == 0 {
-                return left > 0;
+            self.write(stream);
+            if is_last {
+                return false;
             }
         }
+    }
+
+    #[inline]
+    fn write(&self, (peer, kind): (Arc<PeerShared>, StreamKind)) {
+        SendCall::of_engine(&self.transport.shared).flush(&peer, kind);
     }
 }
 

@@ -131,7 +131,7 @@ impl<T> Inputs<T> {
         let is_round_over = self.intake.is_round_over(now);
         if is_round_over {
             self.intake.begin_round(now);
-            self.intake.peers.flush();
+            self.intake.peers.write_slice();
         } else if self.intake.has_ready() {
             return true;
         }
@@ -146,8 +146,7 @@ impl<T> Inputs<T> {
     /// The input has drained: writes what was sent. Returns true if the thread may sleep, and its mail then wakes it.
     pub(crate) fn begin_wait(&self) -> bool {
         let may_sleep = self.intake.begin_wait();
-        self.intake.peers.flush();
-        may_sleep
+        !self.intake.peers.write_slice() && may_sleep
     }
 
     /// Sleeps until there may be input, and notes which links have data. Returns the time.

@@ -145,6 +145,9 @@ impl<'a> Comparison<'a> {
             for case in self.floors..self.cases.len() {
                 let has_case = |program: &usize| self.programs[*program].has(&self.cases[case]);
                 let mut players = Vec::from_iter((1..self.programs.len()).filter(has_case));
+                if self.args.load.is_empty() && sweep::is_cost_probe(&self.cases[case].name) {
+                    players.retain(|program| self.programs[*program].name == self.baseline());
+                }
                 let first = round % players.len();
                 players.rotate_left(first);
                 turns.extend(players.into_iter().map(|program| (round, case, program)));
@@ -202,16 +205,32 @@ impl<'a> Comparison<'a> {
         }
     }
 
-    /// Replaces a share by a rate, from the baseline's saturated run of this round. The speed of a shared machine
+    /// Replaces a relative rate by a number, from the baseline's run of this round. The speed of a shared machine
     /// changes, and with it the load that a fixed rate is.
     fn with_rate(&self, case: &Case) -> Result<Case> {
-        let Some((share, saturated)) = case.share() else { return Ok(case.clone()) };
+        let Some((relative, probe)) = case.relative_rate() else { return Ok(case.clone()) };
         let baseline = self.baseline();
-        let run = self.reports.iter().rfind(|run| run.load() == saturated && run.program() == baseline);
-        let highest = run.and_then(|run| sweep::acked(&run.result));
-        let highest = highest.with_context(|| format!("the highest rate of {baseline} was not measured"))?;
-        ensure!(highest > 0.0, "the highest rate of {baseline} is zero, so no share of it can be offered");
-        Ok(case.at_rate(&format!("{:.0}", (share * highest).ceil())))
+        let run = self.reports.iter().rfind(|run| run.load() == probe && run.program() == baseline);
+        let rate = match relative {
+            suite::Relative::Share(share) => {
+                let highest = run.and_then(|run| sweep::acked(&run.result));
+                let highest =
+                    highest.with_context(|| format!("the highest rate of {baseline} was not measured"))?;
+                ensure!(
+                    highest > 0.0,
+                    "the highest rate of {baseline} is zero, so no share of it can be offered"
+                );
+                share * highest
+            }
+            suite::Relative::Cpus(cpus) => {
+                let cost_ns = run.map(|run| run.result.cpu_ns_per_msg * run.result.followers as f64);
+                let cost_ns = cost_ns.filter(|cost| cost.is_normal());
+                cpus * 1e9
+                    / cost_ns
+                        .with_context(|| format!("the cost of a proposal with {baseline} was not measured"))?
+            }
+        };
+        Ok(case.at_rate(&format!("{:.0}", rate.ceil())))
     }
 
     fn baseline(&self) -> &str {

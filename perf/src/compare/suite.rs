@@ -8,6 +8,21 @@ use crate::results::saved::short_name;
 /// More than any program sustains, so that `load` measures the highest rate that it does.
 pub const SATURATING_RATE: &str = "100M";
 
+/// So few proposals that none shares a write with another, also with 127 followers.
+pub const SINGLE_RATE: &str = "200";
+
+/// The unit of a [`Relative::Cpus`].
+const CPUS: &str = "cpu";
+
+/// A rate that refers to a run of the baseline.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Relative {
+    /// A share of its highest rate, as in `--rate 5%`.
+    Share(f64),
+    /// The rate at which its single proposals would take this many CPUs, as in `--rate 0.5cpu`.
+    Cpus(f64),
+}
+
 /// One load: a subcommand with its flags.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Case {
@@ -37,12 +52,15 @@ impl Case {
         self.is_engine() && baseline.designs.contains(&engine::Design::of(&self.flags))
     }
 
-    /// If the rate is a share, as in `--rate 5%`: that share, and the name of the load whose result it is a share of.
+    /// A relative rate, and the name of the load that it refers to.
     #[must_use]
-    pub fn share(&self) -> Option<(f64, String)> {
+    pub fn relative_rate(&self) -> Option<(Relative, String)> {
         let (_, _, rate) = rate_of(&self.flags)?;
-        let percent: f64 = rate.strip_suffix('%')?.parse().ok()?;
-        Some((percent / 100.0, self.name.replace(rate, SATURATING_RATE)))
+        let (relative, probe) = match rate.strip_suffix('%') {
+            Some(percent) => (Relative::Share(percent.parse::<f64>().ok()? / 100.0), SATURATING_RATE),
+            None => (Relative::Cpus(rate.strip_suffix(CPUS)?.parse().ok()?), SINGLE_RATE),
+        };
+        Some((relative, self.name.replace(rate, probe)))
     }
 
     /// The same load at another rate, under the same name.
@@ -160,18 +178,19 @@ pub fn cases(args: &CompareArgs) -> Vec<Case> {
     QUICK.iter().chain(more).map(|load| Case::new(&load.replace("LAST", &last), time)).collect()
 }
 
-/// The flags for each rate of `load --rate A,B`, so that the programs take turns at each. Shares need the highest rate first.
+/// The flags for each rate of `load --rate A,B`, so that the programs take turns at each. Relative rates follow their probes.
 fn by_rate(flags: &[String]) -> Vec<Vec<String>> {
     let Some((at, name, rates)) = rate_of(flags) else { return vec![flags.to_vec()] };
     let highest = rates.contains('%').then_some(SATURATING_RATE);
-    let rates = highest.into_iter().chain(rates.split(','));
+    let single = rates.contains(CPUS).then_some(SINGLE_RATE);
+    let rates = highest.into_iter().chain(single).chain(rates.split(','));
     rates.map(|rate| [&flags[..at], &[format!("{name}{rate}")], &flags[at + 1..]].concat()).collect()
 }
 
-/// True if `load` measures the highest rate, to which the shares among `cases` refer.
+/// True if a relative rate among `cases` refers to `load`.
 #[must_use]
 pub fn is_probe(load: &str, cases: &[Case]) -> bool {
-    cases.iter().filter_map(Case::share).any(|(_, saturated)| saturated == load)
+    cases.iter().filter_map(Case::relative_rate).any(|(_, probe)| probe == load)
 }
 
 /// The argument of a `load` that has its rate: its position, what precedes the rate in it, and the rate.
@@ -232,6 +251,7 @@ mod tests {
             ["load --rate 1 --cores 0,1", "load --rate 2k --cores 0,1"]
         );
         assert_eq!(loads("load --rate=1,2"), ["load --rate=1", "load --rate=2"]);
+        assert_eq!(loads("load --rate 2cpu"), ["load --rate 200", "load --rate 2cpu"]);
         assert_eq!(loads("load --rate"), ["load --rate"]);
         assert_eq!(loads("load --rate 1,5%"), ["load --rate 100M", "load --rate 1", "load --rate 5%"]);
     }
@@ -239,9 +259,12 @@ mod tests {
     #[test]
     fn a_share_refers_to_the_saturated_load() {
         let case = Case::new("load --followers 5 --rate=5%", "--warmup 0");
-        assert_eq!(case.share(), Some((0.05, "load --followers 5 --rate=100M".to_owned())));
+        assert_eq!(
+            case.relative_rate(),
+            Some((Relative::Share(0.05), "load --followers 5 --rate=100M".to_owned()))
+        );
         assert_eq!(case.at_rate("700").flags.join(" "), "load --followers 5 --rate=700 --warmup 0");
-        assert_eq!(case.at_rate("700").share(), None);
+        assert_eq!(case.at_rate("700").relative_rate(), None);
     }
 
     #[test]
@@ -258,7 +281,7 @@ mod tests {
         let mut names = Vec::new();
         let overview = CompareArgs { suite: Suite::Overview, details: true, ..args.clone() };
         for case in [cases(&args), floors(&args), cases(&overview), floors(&overview)].concat() {
-            let case = if case.share().is_some() { case.at_rate("1") } else { case };
+            let case = if case.relative_rate().is_some() { case.at_rate("1") } else { case };
             let cores = case.cores(&args.turns.cores);
             let flags = ["raftring-perf"].into_iter().chain(case.flags.iter().map(String::as_str));
             let flags = flags.chain(cores.iter().map(String::as_str));

@@ -6,7 +6,7 @@ use std::io::Write;
 use anyhow::Result;
 
 use super::page::plot::{self, Axis, TIME, escape};
-use super::suite::SATURATING_RATE;
+use super::suite::{SATURATING_RATE, SINGLE_RATE};
 use crate::results::ratio::{RATIO_NOTE, Ratio, digits};
 use crate::results::report::Report;
 use crate::results::result_line::ResultLine;
@@ -15,22 +15,38 @@ use crate::results::spread::Spread;
 
 const FOLLOWERS: [usize; 6] = [3, 7, 15, 31, 63, 127];
 
-/// The rate at which latency is measured, as a share of the highest that the baseline sustains.
+/// The rate of a mostly idle leader. The leader and the followers together take about this much.
+pub(super) const IDLE: &str = "0.5cpu";
+
+/// The rate of a busy leader. The baseline sustains it because several proposals share each write.
+pub(super) const BUSY: &str = "5cpu";
+
+/// Saved results of releases before 0.8 have their latencies at this rate.
 pub(super) const SHARE: &str = "5%";
 
 /// A figure: its title, its unit, the rate of the runs that have it, and its value.
 pub(super) type Panel = (&'static str, &'static str, &'static str, fn(&ResultLine) -> Option<f64>);
 
-pub(super) const P50: Panel = ("Quorum latency, p50", TIME, SHARE, p50);
-const P99: Panel = ("Quorum latency, p99", TIME, SHARE, |r| Some(r.p99_us? * 1e3));
+pub(super) const P50: Panel = ("Quorum latency when idle, p50", TIME, IDLE, p50);
+pub(super) const BUSY_P50: Panel = ("Quorum latency when busy, p50", TIME, BUSY, p50);
+pub(super) const SAVED_P50: Panel = ("Quorum latency, p50", TIME, SHARE, p50);
+const P99: Panel = ("Quorum latency when idle, p99", TIME, IDLE, |r| Some(r.p99_us? * 1e3));
 pub(super) const HIGHEST_RATE: Panel = ("Highest sustained proposals/s", "", SATURATING_RATE, acked);
 
 const CPU: Panel = ("CPU time per message at the highest rate", TIME, SATURATING_RATE, cpu);
 
-const PANELS: [Panel; 4] = [P50, P99, HIGHEST_RATE, CPU];
+const PANELS: [Panel; 7] = [
+    P50,
+    P99,
+    ("Utilisation when idle, % of one CPU", "", IDLE, utilisation),
+    BUSY_P50,
+    ("Utilisation when busy, % of one CPU", "", BUSY, utilisation),
+    HIGHEST_RATE,
+    CPU,
+];
 
 /// A p99 varies too much between rounds for a plot. The table marks where it ranks nothing.
-const PLOTTED: [Panel; 2] = [HIGHEST_RATE, P50];
+const PLOTTED: [Panel; 3] = [HIGHEST_RATE, BUSY_P50, P50];
 
 /// The explanation of [`mark`].
 pub(super) const DISTURBED_NOTE: &str =
@@ -42,13 +58,25 @@ pub(super) type Points = Vec<(f64, Spread)>;
 const COLOURS: [&str; 4] = ["#0067b0", "#c44e00", "#00805a", "#a8457f"];
 
 /// The size of a plot without its labels, and the distance from one to the next, in pixels.
-const WIDTH: f64 = 380.0;
+const WIDTH: f64 = 232.0;
 const HEIGHT: f64 = 240.0;
-const STEP: f64 = 460.0;
+const STEP: f64 = 304.0;
 
 /// The loads of a sweep.
 pub fn loads() -> impl Iterator<Item = String> {
-    FOLLOWERS.into_iter().flat_map(|followers| [SATURATING_RATE, SHARE].map(|rate| load(followers, rate)))
+    FOLLOWERS
+        .into_iter()
+        .flat_map(|followers| [SATURATING_RATE, SINGLE_RATE, IDLE, BUSY].map(|rate| load(followers, rate)))
+}
+
+/// True for a load that only measures the cost of a proposal with the baseline.
+pub(super) fn is_cost_probe(name: &str) -> bool {
+    FOLLOWERS.into_iter().any(|followers| name == load(followers, SINGLE_RATE))
+}
+
+/// The CPU time of all members, in percent of one CPU.
+pub(super) fn utilisation(result: &ResultLine) -> Option<f64> {
+    Some((result.cpu_ns_per_msg * result.msgs_per_s / 1e7).round())
 }
 
 /// In nanoseconds.
@@ -93,7 +121,7 @@ pub(super) fn points(loads: &[Load<'_>], program: &str, (_, _, rate, figure): Pa
 
 fn note(baseline: &str) -> String {
     format!(
-        "Latency at {SHARE} of the highest rate of {baseline}. All members run in one process over loopback."
+        "Idle: {baseline} takes half a CPU. Busy: ten times that rate. All members share a process and use loopback."
     )
 }
 
@@ -103,7 +131,7 @@ pub fn print(out: &mut impl Write, reports: &[Report], programs: &[&str], baseli
     let loads = saved::by_load(reports);
     writeln!(out)?;
     print_row(out, "followers", FOLLOWERS.map(|followers| followers.to_string()))?;
-    let offered: Panel = ("Proposals/s of the latencies", "", SHARE, |r| Some(r.proposals?.rate));
+    let offered: Panel = ("Proposals/s when idle", "", IDLE, |r| Some(r.proposals?.rate));
     for ((title, unit, rate, figure), programs) in
         PANELS.map(|panel| (panel, programs)).into_iter().chain([(offered, &[baseline][..])])
     {
@@ -205,7 +233,7 @@ mod tests {
     #[test]
     fn a_point_is_the_median_of_all_runs_and_is_marked_if_one_was_disturbed() {
         let run = |followers, p50_us, others_percent| {
-            let mut run = runs("<a>", &load(followers, SHARE), &[1]).remove(0);
+            let mut run = runs("<a>", &load(followers, IDLE), &[1]).remove(0);
             (run.result.p50_us, run.result.p99_us) = (Some(p50_us), None);
             Report {
                 origin: Some(Origin { others_percent: Some(others_percent), ..Origin::default() }),
@@ -226,7 +254,7 @@ mod tests {
     fn a_ratio_is_marked_unless_one_program_wins_every_round() {
         let mut reports = Vec::new();
         for (program, p50s) in [("a", [1, 2, 3, 4, 5]), ("b", [2, 4, 6, 8, 20]), ("c", [2, 4, 6, 8, 4])] {
-            for (mut run, p50) in runs(program, &load(3, SHARE), &[1; 5]).into_iter().zip(p50s) {
+            for (mut run, p50) in runs(program, &load(3, IDLE), &[1; 5]).into_iter().zip(p50s) {
                 run.result.p50_us = Some(f64::from(p50));
                 reports.push(run);
             }

@@ -1,4 +1,4 @@
-//! The order in which a core writes a fan-out: round robin, in time slices.
+//! The order in which a core or an engine writes a fan-out: round robin, in time slices.
 //!
 //! Between two slices the core reads responses and accepts new proposals. A stream keeps its place meanwhile,
 //! and its write carries everything that is encoded by then. So a new append has left for a majority after
@@ -20,30 +20,71 @@ const SLICE_MIN: Duration = Duration::from_micros(50);
 /// Each write causes a response that lengthens the next pause: with a divisor of 1, slices grow to whole rounds.
 const PAUSE_PER_SLICE: u32 = 3;
 
-/// The streams of a core that have something to write, by their numbers.
-#[derive(Debug, Default)]
-pub(crate) struct RoundRobin {
-    waiting: VecDeque<usize>,
-    /// Indexed by stream number. A stream is queued only once, which bounds `waiting`.
-    is_waiting: Vec<bool>,
+/// The streams that wait for their write, in order.
+#[derive(Debug)]
+pub(crate) struct Slices<T> {
+    pub(crate) waiting: VecDeque<T>,
     /// The end of the last slice, if it has left streams waiting.
     paused_at: Option<Instant>,
     slice_end: Option<Instant>,
+}
+
+impl<T> Default for Slices<T> {
+    fn default() -> Self {
+        Self { waiting: VecDeque::new(), paused_at: None, slice_end: None }
+    }
+}
+
+impl<T> Slices<T> {
+    /// True if a stream waits, or a slice has not ended.
+    pub(crate) fn is_active(&self) -> bool {
+        !self.waiting.is_empty() || self.slice_end.is_some()
+    }
+
+    /// True if at most one stream waits, and no round is under way. Its write needs no slice, and so no clock.
+    pub(crate) fn is_trivial(&self) -> bool {
+        self.waiting.len() <= 1 && self.slice_end.is_none() && self.paused_at.is_none()
+    }
+
+    /// The next stream to write. The first call begins a slice, and `None` ends it.
+    pub(crate) fn next(&mut self, now: Instant) -> Option<T> {
+        let pause = self.paused_at.take().map_or(Duration::ZERO, |at| now.saturating_duration_since(at));
+        let end = *self.slice_end.get_or_insert_with(|| now + SLICE_MIN.max(pause / PAUSE_PER_SLICE));
+        let stream = (now < end).then(|| self.waiting.pop_front()).flatten();
+        if stream.is_none() {
+            self.slice_end = None;
+            self.paused_at = (!self.waiting.is_empty()).then_some(now);
+        }
+        stream
+    }
+
+    /// The next stream for a caller that writes all of them.
+    pub(crate) fn take(&mut self) -> Option<T> {
+        self.paused_at = None;
+        self.waiting.pop_front()
+    }
+}
+
+/// The streams of a core that have something to write, by their numbers.
+#[derive(Debug, Default)]
+pub(crate) struct RoundRobin {
+    slices: Slices<usize>,
+    /// Indexed by stream number. A stream is queued only once, which bounds the queue.
+    is_waiting: Vec<bool>,
     /// Batches that the core has encoded in this turn.
     batches: usize,
 }
 
 impl RoundRobin {
-    /// True if a stream waits, or a slice has not ended.
     pub(crate) fn is_active(&self) -> bool {
-        !self.waiting.is_empty() || self.slice_end.is_some()
+        self.slices.is_active()
     }
 
     /// Counts a batch. The first batch of a turn is written immediately, unless it would overtake a waiting
     /// stream.
     pub(crate) fn admits_at_once(&mut self) -> bool {
         self.batches += 1;
-        self.batches == 1 && self.waiting.is_empty()
+        self.batches == 1 && self.slices.waiting.is_empty()
     }
 
     pub(crate) const fn end_turn(&mut self) {
@@ -56,21 +97,12 @@ impl RoundRobin {
             self.is_waiting.resize(stream + 1, false);
         }
         if !replace(&mut self.is_waiting[stream], true) {
-            self.waiting.push_back(stream);
+            self.slices.waiting.push_back(stream);
         }
     }
 
-    /// The next stream to write. The first call begins a slice, and `None` ends it.
     pub(crate) fn next(&mut self, now: Instant) -> Option<usize> {
-        let pause = self.paused_at.take().map_or(Duration::ZERO, |at| now.saturating_duration_since(at));
-        let end = *self.slice_end.get_or_insert_with(|| now + SLICE_MIN.max(pause / PAUSE_PER_SLICE));
-        let Some(stream) = (now < end).then(|| self.waiting.pop_front()).flatten() else {
-            self.slice_end = None;
-            self.paused_at = (!self.waiting.is_empty()).then_some(now);
-            return None;
-        };
-        self.is_waiting[stream] = false;
-        Some(stream)
+        self.slices.next(now).inspect(|stream| self.is_waiting[*stream] = false)
     }
 }
 

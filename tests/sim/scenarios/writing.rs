@@ -135,7 +135,7 @@ pub(super) fn only_a_backlog_of_the_core_gets_direct_writes() {
     let world = connected(Plan::default());
     let stats = || world.stats(0, 1, StreamKind::Message);
     let send_backlog = || assert_eq!(world.send(0, &[1], PROPOSAL, 40, 100_000), 40);
-    for (is_on_core, direct_writes) in [(true, 3), (false, 0)] {
+    for (is_on_core, direct_writes) in [(true, 4), (false, 0)] {
         // The second batch begins a write through the ring.
         world.on_core(0, || assert_eq!([(); 2].map(|()| world.send(0, &[1], VOTE, 1, 0)), [1; 2]));
         let before = stats().direct_writes;
@@ -149,4 +149,33 @@ pub(super) fn only_a_backlog_of_the_core_gets_direct_writes() {
         world.run_for(ms(10));
     }
     settle(&world);
+}
+
+#[test]
+pub(super) fn each_mode_of_writing_ends_with_its_cause() {
+    let gathering: fn(&World) = |world| _ = send_until_held(world);
+    let busy_thread: fn(&World) = |world| _ = send_paced(world, APPEND, 400, 10, us(2));
+    let preemptions: fn(&World) = |world| {
+        for _ in 0..5 {
+            advance(Duration::ZERO, 100);
+            send_paced(world, APPEND, 200, 10, us(30));
+        }
+    };
+    let backlog: fn(&World) = |world| {
+        let ring_writes = || world.stats(0, 1, StreamKind::Msgapp).ring_writes;
+        // The second batch begins a write through the ring, behind which the bulk waits.
+        world.on_core(0, || assert_eq!([(); 2].map(|()| world.send(0, &[1], APPEND, 1, 0)), [1; 2]));
+        let before = ring_writes();
+        for _ in 0..10 {
+            world.on_core(0, || assert_eq!(world.send(0, &[1], APPEND, 10, 16_000), 10));
+        }
+        assert_eq!(ring_writes(), before, "the bulk stays on the ring");
+    };
+    for cause in [gathering, busy_thread, preemptions, backlog] {
+        let world = connected(Plan { wake_delay: us(100), ..Plan::default() });
+        cause(&world);
+        send_paced(&world, APPEND, 1_000, 10, us(30));
+        assert_eq!(send_paced(&world, APPEND, 200, 10, us(30)), 200);
+        settle(&world);
+    }
 }

@@ -6,8 +6,8 @@ use rustix::process::{Resource, getrlimit};
 
 use super::child;
 use super::page::plot::{self, TIME};
-use super::suite::SATURATING_RATE;
-use super::sweep::{self, SHARE};
+use super::suite::{SATURATING_RATE, SINGLE_RATE};
+use super::sweep::{self, BUSY, IDLE, SHARE};
 use crate::engine::{self, PLAIN_BASELINES};
 use crate::results::ratio::RATIO_NOTE;
 use crate::results::report::{OWN_NAME, Report};
@@ -43,8 +43,8 @@ const BYTES: Figure = ("", |r| Some(r.bytes_per_s));
 /// A row of the summary: its label, the load that it measures, and the figure.
 type Question = (String, String, Figure);
 
-/// The blocks of the summary with their titles. Latencies are measured at a share of the rate of `paced_by`.
-fn questions(paced_by: &str) -> [(String, Vec<Question>); 5] {
+/// The blocks of the summary with their titles. The rates of the latencies refer to `paced_by`.
+fn questions(paced_by: &str) -> [(String, Vec<Question>); 6] {
     let row = |label: &str, load: &str, figure| (label.to_owned(), load.to_owned(), figure);
     let points = |rate, figure| {
         FOLLOWERS.map(|count| (format!("{count} followers"), sweep::load(count, rate), figure)).to_vec()
@@ -55,6 +55,9 @@ fn questions(paced_by: &str) -> [(String, Vec<Question>); 5] {
         row(&format!("{MANY} followers, owned messages"), &owned(MANY), PROPOSALS),
         row("15 followers, owned, 16 entries", &(owned(15) + " --entries-per-message 16"), PROPOSALS),
     ]);
+    let mut latencies = points(IDLE, P50);
+    latencies.iter_mut().for_each(|(label, ..)| *label += ", idle");
+    latencies.push(row(&format!("{MANY} followers, busy"), &sweep::load(MANY, BUSY), P50));
     let engine = vec![
         row("on tokio: requests/s, 8 clients", "engine --clients 8 --design task", MESSAGES),
         row("a thread: requests/s, 8 clients", "engine --clients 8 --design thread", MESSAGES),
@@ -84,6 +87,10 @@ fn questions(paced_by: &str) -> [(String, Vec<Question>); 5] {
             format!("Time until a quorum acks, p50, at {SHARE} of the highest rate of {paced_by}"),
             points(SHARE, P50),
         ),
+        (
+            "Time until a quorum acks, p50, and the utilisation by all members in % of one CPU".to_owned(),
+            latencies,
+        ),
         ("Messages of 64 bytes".to_owned(), messages),
         ("Bulk replication: appends of 16 KiB to 16 followers".to_owned(), bulk),
     ]
@@ -92,11 +99,17 @@ fn questions(paced_by: &str) -> [(String, Vec<Question>); 5] {
 /// The loads for raftring and its baselines, in the order of the rows. Only `--details` has those in which the programs
 /// differ by less than their rounds do.
 pub fn loads(has_details: bool) -> impl Iterator<Item = String> {
-    let is_detail = |load: &str| load == sweep::load(FOLLOWERS[0], SHARE) || load.ends_with(BULK_RATE);
+    let is_detail = |load: &str| load == sweep::load(FOLLOWERS[0], IDLE) || load.ends_with(BULK_RATE);
     let all = questions("").into_iter().flat_map(|(_, rows)| rows).map(|(_, load, _)| load);
-    // Only saved results have the rows of an engine behind a channel.
-    let is_measured = |load: &str| !load.starts_with(engine::COMMAND) || load.contains("--design");
-    all.filter(move |load| is_measured(load) && (has_details || !is_detail(load)))
+    // Only saved results have the rows of an engine behind a channel, and those at a share of the highest rate.
+    let is_measured = |load: &str| {
+        !load.ends_with(SHARE) && (!load.starts_with(engine::COMMAND) || load.contains("--design"))
+    };
+    let with_probe = |load: String| {
+        let probe = load.ends_with(IDLE).then(|| load.replace(IDLE, SINGLE_RATE));
+        probe.into_iter().chain([load])
+    };
+    all.filter(move |load| is_measured(load) && (has_details || !is_detail(load))).flat_map(with_probe)
 }
 
 /// The load that this process has too few file descriptors for, and a line that says so.
@@ -221,9 +234,11 @@ impl<'a> Summary<'a> {
     /// The title of the histogram, and the runs of each of [`Self::programs`].
     #[must_use]
     pub fn histogram(&self) -> (String, Vec<&[&'a Report]>) {
-        let load = sweep::load(MANY, SHARE);
+        let is_saved = !self.runs(&sweep::load(MANY, SHARE), OWN_NAME).is_empty();
+        let (rate, leader) = if is_saved { (SHARE, "") } else { (BUSY, " of a busy leader") };
+        let load = sweep::load(MANY, rate);
         let runs = self.programs.iter().map(|program| self.runs(&load, program));
-        (format!("Time until a quorum of {MANY} followers acks, % of proposals"), runs.collect())
+        (format!("Time until a quorum of {MANY} followers acks, % of proposals{leader}"), runs.collect())
     }
 
     /// The runs in the column of `program`. The load `engine` has its own baseline.
@@ -235,13 +250,17 @@ impl<'a> Summary<'a> {
     fn row(&self, (mut label, load, figure): Question) -> Option<Row> {
         let runs: Vec<_> = self.programs.iter().map(|program| self.runs(&load, program)).collect();
         let first = runs.iter().find(|runs| !runs.is_empty())?;
-        if let Some(rate) =
-            saved::median(first, |r| Some(r.proposals?.rate)).filter(|_| load.ends_with(SHARE))
-        {
-            label += &format!(", {} proposals/s", plot::short(rate));
+        let shows_utilisation = [IDLE, BUSY].iter().any(|rate| load.ends_with(rate));
+        match saved::median(first, |r| Some(r.proposals?.rate)).map(plot::short) {
+            Some(rate) if shows_utilisation => label += &format!(", {rate}/s"),
+            Some(rate) if load.ends_with(SHARE) => label += &format!(", {rate} proposals/s"),
+            _ => {}
         }
         let cell = |runs: &&[&Report]| {
-            let cpu = sweep::cell(runs, (TIME, sweep::cpu));
+            let cpu = match saved::median(runs, sweep::utilisation) {
+                Some(percent) if shows_utilisation => format!("{percent:.0} %"),
+                _ => sweep::cell(runs, (TIME, sweep::cpu)),
+            };
             [sweep::cell(runs, figure) + sweep::mark(runs), cpu]
         };
         Some(Row {
@@ -373,11 +392,12 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn details_add_two_latencies_and_each_share_follows_its_highest_rate() {
+    fn details_add_two_latencies_and_each_relative_rate_follows_its_probe() {
         let [plain, all] = [false, true].map(|has_details| loads(has_details).collect::<Vec<_>>());
-        assert_eq!(all.len() - plain.len(), 2);
-        for (at, load) in plain.iter().enumerate().filter(|(_, load)| load.ends_with(SHARE)) {
-            assert!(plain[..at].contains(&load.replace(SHARE, SATURATING_RATE)), "{load}");
+        assert_eq!(all.len() - plain.len(), 3, "one of them has a probe");
+        for (at, load) in plain.iter().enumerate() {
+            let relative = crate::compare::suite::Case::new(load, "").relative_rate();
+            assert!(relative.is_none_or(|(_, probe)| plain[..at].contains(&probe)), "{load}");
         }
     }
 

@@ -116,7 +116,7 @@ mod tests {
         print_origin(&mut out, reports).expect("it fits into memory");
         print(&mut out, &Summary::new(reports, rivals)).expect("it fits into memory");
         let text = String::from_utf8(out).expect("it is text");
-        assert!(text.lines().count() <= 44 && text.lines().all(|line| line.len() <= COLUMNS), "{text}");
+        assert!(text.lines().count() <= 45 && text.lines().all(|line| line.len() <= COLUMNS), "{text}");
         text.split(' ').filter(|word| !word.is_empty()).collect::<Vec<_>>().join(" ")
     }
 
@@ -127,12 +127,12 @@ mod tests {
             Some(Origin { cpu: "long ".repeat(30), others_percent: Some(60.0), ..Origin::default() });
         let text = screen(&reports, &[PLAIN_TCP]);
         for expected in [
-            "took up to 60 % of the CPUs in 1 of 170 runs",
+            "took up to 60 % of the CPUs in 1 of 210 runs",
             "\ntcp-tokio always uses --spin never --driver epoll\n",
             "\n on tokio: requests/s, 8 clients 200 k* 3.80 us 100 k 3.80 us 2.00 x [1.90..9.00] faster\n",
             "\n 3 followers 200 k 3.80 us 100 k 3.80 us 2.00 x [1.90..9.00] faster\n",
             "\n 15 followers, owned, 16 entries 200 k 3.80 us 100 k 3.80 us 2.00 x [1.90..9.00] faster\n",
-            "TCP\n 3 followers, 2.60 k proposals/s 200 us 3.80 us 100 us 3.80 us 0.50 x [0.11..0.53] slower\n",
+            "CPU\n 3 followers, idle, 2.60 k/s 200 us 76 % 100 us 38 % 0.50 x [0.11..0.53] slower\n",
             "\n up to 64 us 20.0 % ###### 20.0 % ######\n up to 128 us 0.0 % 79.0 % ########################\n",
             "\n above 1.02 ms 1.0 % 1.0 %\n",
         ] {
@@ -145,10 +145,7 @@ mod tests {
         let mut reports = overview(PLAIN_TCP);
         reports.retain(|run| run.program() == OWN_NAME);
         let alone = screen(&reports, &[]);
-        assert!(
-            alone.contains("\n 15 followers 200 k 3.80 us\n") && alone.contains("rate of raftring\n"),
-            "{alone}"
-        );
+        assert!(alone.contains("\n 15 followers 200 k 3.80 us\n"), "{alone}");
         assert!(
             !alone.contains("plain TCP") && !alone.contains("unclear") && !alone.contains("loor"),
             "{alone}"
@@ -162,7 +159,7 @@ mod tests {
     fn the_first_figures_only_grow() {
         let reports = overview(PLAIN_TCP);
         let after = |loads: usize| first_figures(&Summary::new(&reports[..10 * loads], &[PLAIN_TCP]));
-        assert!((0..17).all(|loads| after(loads + 1).starts_with(&after(loads))));
-        assert_eq!([after(1).len(), after(17).len()], [3, 23]);
+        assert!((0..21).all(|loads| after(loads + 1).starts_with(&after(loads))));
+        assert_eq!([after(1).len(), after(21).len()], [3, 24]);
     }
 }

@@ -35,7 +35,7 @@ fn table(summary: &Summary<'_>) -> String {
 
 fn plots(summary: &Summary<'_>, names: &Names) -> String {
     let mut html = String::new();
-    for panel in [sweep::HIGHEST_RATE, sweep::P50] {
+    for panel in [sweep::HIGHEST_RATE, sweep::P50, sweep::SAVED_P50] {
         let line = |program: &&str| {
             let points = sweep::points(&summary.loads, program, panel);
             names.line(program, "", points.iter().map(|(x, y)| (*x, y.median)).collect())
