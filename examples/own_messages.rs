@@ -25,10 +25,12 @@ fn lead(peers: &Peers, mut inputs: Inputs<Write>) {
     let mut tick = Instant::now();
     loop {
         // This call reads the connections. When no input is left, it writes what was sent.
-        match inputs.receive(tick) {
-            None => tick = Instant::now() + Duration::from_millis(100), // tick your Raft here
-            Some(Input::Local(write)) => log.push(write),
-            Some(Input::Message { bytes, .. }) => {
+        match inputs.recv_deadline(tick) {
+            // Tick your Raft here.
+            Err(mpsc::RecvTimeoutError::Timeout) => tick = Instant::now() + Duration::from_millis(100),
+            Err(mpsc::RecvTimeoutError::Disconnected) => return,
+            Ok(Input::Local(write)) => log.push(write),
+            Ok(Input::Message { bytes, .. }) => {
                 if let Ok(Message::Ack { length }) = postcard::from_bytes(&bytes) {
                     for (_, client) in log.iter().take(length).skip(acked) {
                         let _ = client.send(()); // it may have given up
@@ -37,9 +39,8 @@ fn lead(peers: &Peers, mut inputs: Inputs<Write>) {
                 }
             }
             // The last messages on the former connection may be lost.
-            Some(Input::Connected { priority: Priority::Bulk, .. }) => sent = acked,
-            Some(Input::Stopped) => return,
-            Some(_) => {}
+            Ok(Input::Connected { priority: Priority::Bulk, .. }) => sent = acked,
+            Ok(_) => {}
         }
         // After a refusal, `Connected` or `Room` brings the loop here again.
         while let Some((entry, _)) = log.get(sent)
@@ -52,18 +53,14 @@ fn lead(peers: &Peers, mut inputs: Inputs<Write>) {
 
 fn follow(peers: &Peers, mut inputs: Inputs) {
     let mut log = Vec::new();
-    loop {
-        match inputs.receive(None) {
-            Some(Input::Message { from, bytes, .. }) => {
-                if let Ok(Message::Append { index, entry }) = postcard::from_bytes(&bytes) {
-                    if index == log.len() {
-                        log.push(entry);
-                    }
-                    send(peers, from.0, &Message::Ack { length: log.len() });
-                }
+    while let Some(input) = inputs.recv() {
+        if let Input::Message { from, bytes, .. } = input
+            && let Ok(Message::Append { index, entry }) = postcard::from_bytes(&bytes)
+        {
+            if index == log.len() {
+                log.push(entry);
             }
-            Some(Input::Stopped) => return,
-            _ => {}
+            send(peers, from.into(), &Message::Ack { length: log.len() });
         }
     }
 }
@@ -77,20 +74,20 @@ fn config(id: u64) -> Result<Config, Box<dyn Error>> {
 fn main() -> Result<(), Box<dyn Error>> {
     let (one, inputs_of_one) = Inputs::start(config(1)?)?;
     let (two, inputs_of_two) = Inputs::start(config(2)?)?;
-    let transports = [one.transport().clone(), two.transport().clone()];
-    transports[0].add_peer(2, [format!("http://{}", transports[1].local_addrs()[0])])?;
-    transports[1].add_peer(1, [format!("http://{}", transports[0].local_addrs()[0])])?;
+    one.add_peer(2, [format!("http://{}", two.local_addrs()[0])])?;
+    two.add_peer(1, [format!("http://{}", one.local_addrs()[0])])?;
+    let members = [one.clone(), two.clone()];
     let writes = inputs_of_one.sender();
     thread::spawn(move || lead(&one, inputs_of_one));
     thread::spawn(move || follow(&two, inputs_of_two));
 
     let (client, replies) = mpsc::channel();
     for number in 0..1_000 {
-        writes.try_send((format!("entry {number}"), client.clone()))?;
+        writes.blocking_send((format!("entry {number}"), client.clone()))?;
     }
     println!("member 2 has {} entries", replies.iter().take(1_000).count());
-    for transport in transports {
-        assert!(transport.stop().wait(Duration::from_secs(60)));
+    for peers in members {
+        peers.stop().wait();
     }
     Ok(())
 }

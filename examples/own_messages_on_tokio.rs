@@ -25,13 +25,13 @@ async fn lead(peers: Peers, mut inputs: TokioInputs) {
                 let _ = peers.try_send(2, Priority::Urgent, "heartbeat"); // it may be lost
             }
             // This call reads the connections. What was sent is written when the task yields.
-            input = inputs.receive() => match input {
+            input = inputs.recv() => match input {
                 // The engine's own task never waits for room, because it must go on reading.
-                Input::Connected { peer, priority: Priority::Bulk } => {
+                Some(Input::Connected { peer, priority: Priority::Bulk }) => {
                     tokio::spawn(send_snapshot(peers.clone(), peer, state.clone()));
                 }
-                Input::Stopped => return,
-                _ => {}
+                Some(_) => {}
+                None => return,
             },
         }
     }
@@ -47,18 +47,20 @@ fn config(id: u64) -> Result<Config, Box<dyn Error>> {
 async fn main() -> Result<(), Box<dyn Error>> {
     let (one, inputs_of_one) = TokioInputs::start(config(1)?).await?;
     let (two, mut inputs) = TokioInputs::<()>::start(config(2)?).await?;
-    one.transport().add_peer(2, [format!("http://{}", two.transport().local_addrs()[0])])?;
-    two.transport().add_peer(1, [format!("http://{}", one.transport().local_addrs()[0])])?;
+    one.add_peer(2, [format!("http://{}", two.local_addrs()[0])])?;
+    two.add_peer(1, [format!("http://{}", one.local_addrs()[0])])?;
     tokio::spawn(lead(one.clone(), inputs_of_one));
 
     let mut received = 0;
     while received < SNAPSHOT_BYTES {
-        if let Input::Message { priority: Priority::Bulk, bytes, .. } = inputs.receive().await {
+        if let Input::Message { priority: Priority::Bulk, bytes, .. } =
+            inputs.recv().await.ok_or("stopped")?
+        {
             received += bytes.len();
         }
     }
     println!("member 2 has a snapshot of {received} bytes");
-    one.transport().stop().await;
-    two.transport().stop().await;
+    one.stop().await;
+    two.stop().await;
     Ok(())
 }

@@ -94,7 +94,7 @@ pub enum Placement {
 }
 
 /// To which peers this member compresses what it sends on the bulk link, and its snapshots. Both need the feature `zstd`.
-/// `docs/transport/wide-area.md` says when that pays.
+/// [the manual](crate::manual::wide_area) says when that pays.
 #[derive(Clone, Default)]
 #[non_exhaustive]
 pub enum Compression {
@@ -190,7 +190,7 @@ pub struct Config {
     /// the memory held for an unreachable follower.
     pub lane_bytes_max: usize,
     /// Sends a message by `POST /raft` while its stream is down, as etcd does. Default: on. Turn it off to keep the
-    /// [order](crate#delivery-contract) of each message type; such messages are then dropped. MsgSnap and messages to remotes are
+    /// [order](crate::manual::etcd_messages#delivery-contract) of each message type; such messages are then dropped. MsgSnap and messages to remotes are
     /// always posted.
     pub post_fallback: bool,
     /// Messages queued for `POST /raft` per peer or remote, in addition to four in flight. Default: 64. Their

@@ -10,7 +10,7 @@ use crate::raftpb::Priority;
 /// [`Engine::receive`] implements it.
 ///
 /// The methods are called on the transport's I/O threads: concurrently for different peers, and in order for one peer. They must not
-/// block, and may send. The [delivery contract](crate#delivery-contract) says what arrives.
+/// block, and may send. The [delivery contract](crate::manual::guide#delivery-contract) says what arrives.
 pub trait Engine: Send + Sync + 'static {
     /// Receives messages of one peer, and returns how many it has taken from the front.
     ///

@@ -1,6 +1,6 @@
 //! Member and cluster ids, their textual form, and how etcd computes them.
 //!
-//! "Identity" in `docs/transport/protocol.md`. Ids in paths and in `X-Server-From` are parsed, while `X-Etcd-Cluster-ID` and
+//! "Identity" in [the protocol](crate::manual::protocol). Ids in paths and in `X-Server-From` are parsed, while `X-Etcd-Cluster-ID` and
 //! `X-Raft-To` are compared as strings, so only the canonical form (lower case, no zero padding) is ever sent.
 
 use std::fmt;
@@ -16,7 +16,7 @@ pub struct MemberId(pub u64);
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct ClusterId(pub u64);
 
-/// A string is not a valid id. "Identity: text form of IDs" in `docs/transport/protocol.md` defines the format.
+/// A string is not a valid id. "Identity: text form of IDs" in [the protocol](crate::manual::protocol) defines the format.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 #[error(
     "an id is a 64-bit number in hexadecimal digits (leading zeros allowed), without prefix, sign or space"
@@ -59,6 +59,20 @@ macro_rules! hex_id {
             }
         }
 
+        impl From<$name> for u64 {
+            fn from(id: $name) -> Self {
+                id.0
+            }
+        }
+
+        impl $name {
+            /// Derives an id from any text, such as a name or an address. The result is the same in every release.
+            #[must_use]
+            pub fn from_name(name: &str) -> Self {
+                Self(first_eight(Sha1::digest(name)).max(1))
+            }
+        }
+
         impl From<u64> for $name {
             fn from(id: u64) -> Self {
                 Self(id)
@@ -72,7 +86,7 @@ hex_id!(ClusterId);
 
 impl MemberId {
     /// Computes the id that etcd gives to a member with these peer URLs: the first eight bytes of `SHA-1(sorted URLs ++
-    /// token ++ time)` ("Member ID" in `docs/transport/protocol.md`, `membership.NewMember`).
+    /// token ++ time)` ("Member ID" in [the protocol](crate::manual::protocol), `membership.NewMember`).
     ///
     /// The order of `urls` does not matter, but their text does: use the canonical text of
     /// [`PeerUrl`](crate::proto::peer_url::PeerUrl). For a member of the initial cluster, pass the cluster's token and no
@@ -89,7 +103,7 @@ impl MemberId {
 
 impl ClusterId {
     /// Computes the id that etcd gives to a cluster bootstrapped with these members: the first eight bytes of the SHA-1 of their
-    /// ids, in numerical order and big-endian ("Cluster ID" in `docs/transport/protocol.md`, `RaftCluster.genID`). Members that
+    /// ids, in numerical order and big-endian ("Cluster ID" in [the protocol](crate::manual::protocol), `RaftCluster.genID`). Members that
     /// are added or removed later do not change it.
     #[must_use]
     pub fn compute(initial_members: &[MemberId]) -> Self {
@@ -114,7 +128,7 @@ mod tests {
         (ids.iter().map(ToString::to_string).collect(), ClusterId::compute(&ids).to_string())
     }
 
-    /// "Examples" in `docs/transport/protocol.md`.
+    /// "Examples" in [the protocol](crate::manual::protocol).
     #[test]
     fn ids_match_etcd() {
         let (ids, id) = cluster(&[&["http://localhost:2380"]], "etcd-cluster");

@@ -19,7 +19,7 @@ pub struct Origin {
     pub proposals: bool,
 }
 
-/// The streams and requests that carry messages between members ("Overview" in `docs/transport/protocol.md`).
+/// The streams and requests that carry messages between members ("Overview" in [the protocol](crate::manual::protocol)).
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub enum Via {
     /// The `msgapp` stream.
@@ -58,7 +58,7 @@ pub trait Raft: Send + Sync + 'static {
     /// Reading resumes after at most 3 s, because the sender would close the stream. Beyond 4,096 waiting
     /// messages or 64 MiB, messages are then dropped, appends first, and reported as
     /// `RejectReason::HostFull`. The `message` stream is always read, because it carries heartbeats.
-    /// `docs/transport/limits.md` has the details.
+    /// [the limits](crate::manual::limits) has the details.
     ///
     /// If a message from `POST /raft` or a MsgSnap is left in the vector, the sender gets status 500.
     ///

@@ -1,4 +1,4 @@
-//! Raft messages as etcd puts them on the wire ("Protobuf" in `docs/transport/protocol.md`). Presence of fields is kept, so that
+//! Raft messages as etcd puts them on the wire ("Protobuf" in [the protocol](crate::manual::protocol)). Presence of fields is kept, so that
 //! the bytes of every release of etcd can be produced.
 
 mod class;

@@ -1,5 +1,5 @@
 //! The application's HTTP paths on the transport's listener, such as `/version`, `/members` and metrics
-//! ("Other endpoints on the peer URL" in `docs/transport/protocol.md`). Paths that begin with `/raft` belong to the
+//! ("Other endpoints on the peer URL" in [the protocol](crate::manual::protocol)). Paths that begin with `/raft` belong to the
 //! transport.
 
 use std::fmt;
@@ -7,6 +7,10 @@ use std::net::SocketAddr;
 
 use bytes::Bytes;
 use thiserror::Error;
+
+/// A process posts its question to a seed at this path.
+pub(crate) const QUESTION_PATH: &str = "/raft/question";
+pub(crate) const QUESTION_BYTES_MAX: usize = 16 << 10;
 
 /// Serves the application's HTTP paths on the transport's listener: `Config::routes`.
 ///
@@ -121,6 +125,12 @@ impl Answer {
         Self::ok("application/json", body.into())
     }
 
+    /// Creates a response with status 200 and any bytes.
+    #[must_use]
+    pub fn bytes(body: impl Into<Bytes>) -> Self {
+        Self::ok("application/octet-stream", body.into())
+    }
+
     /// Creates a response with status 404 and the text of Go's `http.NotFound`.
     #[must_use]
     pub fn not_found() -> Self {
@@ -136,7 +146,7 @@ impl Answer {
         answer
     }
 
-    /// Creates etcd's response to `GET /version` ("`/version`" in `docs/transport/protocol.md`).
+    /// Creates etcd's response to `GET /version` ("`/version`" in [the protocol](crate::manual::protocol)).
     ///
     /// `server` is a full release such as `3.4.23`. `cluster` is the version that the leader has decided on,
     /// such as `3.4.0`, or `not_decided`. `Config::routes` says why members need this response.

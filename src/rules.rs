@@ -81,6 +81,8 @@ pub enum Rule {
     MessagesWaitForFirstLink,
     /// A second connection is dialled beside a link whose data stay unacknowledged.
     StalledLinkHasTrial,
+    /// Of two processes with one ID, the second is refused.
+    FirstProcessKeepsLinks,
     /// That link is closed only if the second connection works.
     LinkOutlastsFailedTrial,
 }

@@ -79,7 +79,7 @@ pub fn start_task<T: Send + 'static>(config: Config, cores: &Cores) -> (Peers, T
     (peers.clone(), inputs, Box::pin(flush(peers, 0)))
 }
 
-/// The steps of [`Inputs::receive`], between which the caller sleeps.
+/// The steps of [`Inputs::recv`], between which the caller sleeps.
 pub struct ThreadInputs<T>(pub Inputs<T>);
 
 impl<T: Send + 'static> ThreadInputs<T> {
@@ -90,8 +90,7 @@ impl<T: Send + 'static> ThreadInputs<T> {
     }
 
     pub fn take(&mut self) -> Option<Input<T>> {
-        self.0.look(now(), false);
-        self.0.intake.next()
+        self.0.look(now(), false).then(|| self.0.intake.next().unwrap_or(Input::Stopped))
     }
 
     pub fn begin_wait(&self) -> bool {

@@ -20,6 +20,7 @@ use thiserror::Error;
 
 use crate::id::{ClusterId, MemberId};
 use crate::proto::codec::{Implausible, StreamKind};
+use crate::proto::connection::unreachable::{Setback, UnreachableReason};
 use crate::proto::handshake::{DialRefusal, Refusal};
 use crate::proto::link::NoLinkReason;
 use crate::proto::pipeline::PostRefusal;
@@ -263,6 +264,29 @@ pub enum DialError {
     Tls(TlsError),
 }
 
+impl From<&DialError> for Setback {
+    fn from(error: &DialError) -> Self {
+        Self::Unreachable(match error {
+            DialError::Resolve(_) => UnreachableReason::Unresolved,
+            DialError::Connect(_) | DialError::Tls(TlsError::Closed(_)) => UnreachableReason::Down,
+            DialError::Timeout | DialError::Tls(TlsError::Timeout) => UnreachableReason::Timeout,
+            DialError::Malformed(_) => UnreachableReason::Incompatible,
+            DialError::Tls(TlsError::Certificate(_) | TlsError::Refused(_)) => UnreachableReason::Certificate,
+            DialError::Tls(_) => UnreachableReason::Tls,
+            DialError::Refused(refusal) => match refusal {
+                DialRefusal::RemovedMember => return Self::Removed,
+                DialRefusal::PeerDoesNotKnowUs => UnreachableReason::NotAdded,
+                DialRefusal::DuplicateId => UnreachableReason::DuplicateId,
+                DialRefusal::ClusterIdMismatch | DialRefusal::ClusterIdMismatchInReply { .. } => {
+                    UnreachableReason::WrongCluster
+                }
+                _ if refusal.is_other_member() => UnreachableReason::WrongMember,
+                _ => UnreachableReason::Incompatible,
+            },
+        })
+    }
+}
+
 /// Why a `POST /raft` failed.
 #[derive(Clone, Debug, Eq, Error, PartialEq)]
 #[non_exhaustive]
@@ -477,6 +501,11 @@ pub enum Event {
     NoLink { peer: MemberId, kind: StreamKind, reason: NoLinkReason },
     /// The kernel's send buffer has limited the rate of a link on a long path. Reported once for each peer.
     SendBufferLimits { peer: MemberId, round_trip: Duration },
+    /// Two processes have the peer's id. The one at `first` keeps the links, and the one at `second` is refused. Reported at most
+    /// once in 10 s.
+    DuplicateId { peer: MemberId, first: String, second: String },
+    /// This process has no memory for a further history, so the peer cannot compress what it sends. Reported once for each peer.
+    NoCompression { peer: MemberId },
 }
 
 /// Identifies the transport that reported an event.

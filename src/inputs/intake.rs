@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::mpsc::TryRecvError;
 use std::task::Waker;
 use std::time::{Duration, Instant};
 
@@ -65,7 +66,7 @@ impl<T: Send + 'static> Intake<T> {
             return unset("requests", "requests arrive as `Input::Request`: leave this unset");
         }
         if config.link_runtime.is_some() {
-            return unset("link_runtime", "the engine reads its links in `receive`: leave this unset");
+            return unset("link_runtime", "the engine reads its links in `recv`: leave this unset");
         }
         let mail = Arc::new(Mail::new());
         let links = Links::new().map_err(StartError::System)?;
@@ -99,10 +100,7 @@ impl<T> Intake<T> {
     pub(crate) fn next(&mut self) -> Option<Input<T>> {
         if self.ready[self.turn].is_empty() {
             let mut later = (1..CLASSES).map(|step| (self.turn + step) % CLASSES);
-            match later.find(|class| !self.ready[*class].is_empty()) {
-                Some(class) => self.turn = class,
-                None => return self.has_stopped.then(|| Input::Stopped),
-            }
+            self.turn = later.find(|class| !self.ready[*class].is_empty())?;
         }
         if let Some(&Input::Loss { peer, priority }) = self.ready[self.turn].front() {
             self.mark_taken(peer, priority);
@@ -111,7 +109,7 @@ impl<T> Intake<T> {
     }
 
     /// Also finds what has only just arrived.
-    pub(super) fn try_next(&mut self) -> Option<Input<T>> {
+    pub(super) fn try_next(&mut self) -> Result<Input<T>, TryRecvError> {
         if !self.has_ready() {
             let now = clock::now();
             self.links.poll(Duration::ZERO);
@@ -122,7 +120,7 @@ impl<T> Intake<T> {
                 }
             }
         }
-        self.next()
+        self.next().ok_or(if self.has_stopped { TryRecvError::Disconnected } else { TryRecvError::Empty })
     }
 
     #[cold]

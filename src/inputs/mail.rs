@@ -2,8 +2,10 @@
 
 use std::collections::VecDeque;
 use std::fmt;
+use std::future::poll_fn;
 use std::mem;
-use std::sync::mpsc::TrySendError;
+use std::net::IpAddr;
+use std::sync::mpsc::{SendError, TrySendError};
 use std::sync::{Arc, Weak};
 use std::task::Waker;
 
@@ -13,12 +15,13 @@ use rustc_hash::FxHashMap;
 use super::Input;
 use crate::engine::Engine;
 use crate::id::MemberId;
+use crate::proto::connection::unreachable::Setback;
 use crate::raftpb::Priority;
 use crate::requests::Responder;
 use crate::shared::account::LossReport;
 use crate::shared::application::ReadsLinks;
 use crate::shared::receive::inlet::Inlet;
-use crate::sync::{Mutex, Presence};
+use crate::sync::{Completion, Mutex, Presence, Waiter};
 
 /// The core stops reading while this many messages of one priority, or of their bytes, wait here. Requests count too,
 /// and are refused once they have that many bytes by themselves.
@@ -30,6 +33,9 @@ const LOCAL_INPUTS_MAX: usize = 1 << 16;
 
 /// Limit on the dials of unknown members that wait here. Such a member dials again.
 const UNKNOWN_MAX: usize = 64;
+
+/// Limit on the questions that wait here. A further one is declined.
+const QUESTIONS_MAX: usize = 64;
 
 /// Each class of input has its own queues and limits, so a flood of one does not delay the others.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -62,6 +68,8 @@ struct State<T> {
     links: Vec<Weak<Inlet>>,
     is_stopped: bool,
     waker: Waker,
+    /// Completes when the senders that have found no room should try again.
+    local_room: Option<Arc<Completion<()>>>,
     is_closed: bool,
 }
 
@@ -79,6 +87,7 @@ struct Counts {
     request_bytes: usize,
     events: usize,
     unknown: usize,
+    questions: usize,
 }
 
 /// What the engine has taken besides inputs.
@@ -105,6 +114,15 @@ impl<T> State<T> {
         queue.inputs.push_back(event);
     }
 
+    fn push_local(&mut self, input: T) -> Result<(), T> {
+        let inputs = &mut self.queue(Class::Local).inputs;
+        if inputs.len() == LOCAL_INPUTS_MAX {
+            return Err(input);
+        }
+        inputs.push_back(Input::Local(input));
+        Ok(())
+    }
+
     fn has_no_input(&self) -> bool {
         self.queues.iter().all(|queue| queue.inputs.is_empty())
     }
@@ -120,6 +138,7 @@ impl<T> Mail<T> {
             links: Vec::new(),
             is_stopped: false,
             waker: Waker::noop().clone(),
+            local_room: None,
             is_closed: false,
         };
         Self { state: Mutex::new(state), presence: Arc::default() }
@@ -143,7 +162,16 @@ impl<T> Mail<T> {
             taken.is_stopped = state.is_stopped;
             self.presence.note_no_mail();
         }
+        let has_room = state.queue(Class::Local).inputs.is_empty();
+        let room = state.local_room.take_if(|_| has_room);
+        drop(state);
+        room.inspect(|room| room.complete(()));
         taken
+    }
+
+    fn release_senders(&self) {
+        let room = self.state.lock().local_room.take();
+        room.inspect(|room| room.complete(()));
     }
 
     /// This waker ends each later wait of the engine.
@@ -159,6 +187,7 @@ impl<T> Mail<T> {
         // Dropping an item may run the application's code, or send a refusal.
         drop(state);
         drop(items);
+        self.release_senders();
     }
 
     /// Lets `add` change the queue, and wakes the engine. Returns `value` if the queue is closed.
@@ -181,7 +210,11 @@ fn is_same_event<T>(one: &Input<T>, other: &Input<T>) -> bool {
     let stream_of = |input: &Input<T>| match *input {
         Input::Connected { peer, priority }
         | Input::Loss { peer, priority }
-        | Input::Room { peer, priority } => Some((peer, priority)),
+        | Input::Room { peer, priority } => Some((peer, Some(priority))),
+        Input::Unreachable { peer, .. }
+        | Input::Restarted { peer }
+        | Input::Removed { by: peer }
+        | Input::DuplicateId { peer, .. } => Some((peer, None)),
         _ => None,
     };
     mem::discriminant(one) == mem::discriminant(other) && stream_of(one) == stream_of(other)
@@ -260,8 +293,38 @@ impl<T: Send + 'static> ReadsLinks for Mail<T> {
         let _ = self.post(Input::Room { peer, priority }, State::push_event);
     }
 
+    fn post_question(&self, from: IpAddr, body: Bytes, responder: Responder) {
+        let _ = self.post(Input::Question { from, body, responder }, |state, question| {
+            let queue = state.queue(Class::Urgent);
+            if queue.counts.questions == QUESTIONS_MAX {
+                return Some(question);
+            }
+            queue.counts.questions += 1;
+            queue.inputs.push_back(question);
+            None
+        });
+    }
+
+    fn report_setback(&self, peer: MemberId, setback: Setback) {
+        let input = match setback {
+            Setback::Unreachable(reason) => Input::Unreachable { peer, reason },
+            Setback::Removed => Input::Removed { by: peer },
+        };
+        let _ = self.post(input, State::push_event);
+    }
+
+    fn report_restart(&self, peer: MemberId) {
+        let _ = self.post(Input::Restarted { peer }, State::push_event);
+    }
+
+    fn report_duplicate(&self, peer: MemberId, first: &str, second: &str) {
+        let input = Input::DuplicateId { peer, first: first.to_owned(), second: second.to_owned() };
+        let _ = self.post(input, State::push_event);
+    }
+
     fn report_stopped(&self) {
         let _ = self.post((), |state, ()| state.is_stopped = true);
+        self.release_senders();
     }
 }
 
@@ -274,15 +337,44 @@ impl<T> InputSender<T> {
     /// # Errors
     /// If 65,536 such inputs wait for the engine, or the receiving end was dropped. The error returns the input.
     pub fn try_send(&self, input: T) -> Result<(), TrySendError<T>> {
+        self.0.post(input, State::push_local).map_err(TrySendError::Disconnected)?.map_err(TrySendError::Full)
+    }
+
+    /// Like [`InputSender::try_send`], but waits for room, on any runtime. If the future is dropped, the input is not added.
+    ///
+    /// # Errors
+    /// If the transport was stopped. The error returns the input.
+    pub async fn send(&self, mut input: T) -> Result<(), SendError<T>> {
+        while let Some((refused, mut room)) = self.offer(input)? {
+            input = refused;
+            poll_fn(|cx| room.poll(cx)).await;
+        }
+        Ok(())
+    }
+
+    /// Like [`InputSender::send`], for a thread other than the engine's.
+    ///
+    /// # Errors
+    /// If the transport was stopped. The error returns the input.
+    pub fn blocking_send(&self, mut input: T) -> Result<(), SendError<T>> {
+        while let Some((refused, room)) = self.offer(input)? {
+            input = refused;
+            room.wait(None);
+        }
+        Ok(())
+    }
+
+    /// Returns the input if there is no room, and what to wait for.
+    fn offer(&self, input: T) -> Result<Option<(T, Waiter<()>)>, SendError<T>> {
         let posted = self.0.post(input, |state, input| {
-            let inputs = &mut state.queue(Class::Local).inputs;
-            if inputs.len() == LOCAL_INPUTS_MAX {
-                return Err(TrySendError::Full(input));
+            if state.is_stopped {
+                return Err(SendError(input));
             }
-            inputs.push_back(Input::Local(input));
-            Ok(())
+            let refused = state.push_local(input).err();
+            Ok(refused
+                .map(|input| (input, Waiter::new(Arc::clone(state.local_room.get_or_insert_default())))))
         });
-        posted.map_err(TrySendError::Disconnected)?
+        posted.map_err(SendError)?
     }
 }
 

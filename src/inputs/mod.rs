@@ -3,7 +3,7 @@
 //!
 //! ```text
 //!   other threads --> InputSender --> mail --+
-//!   core: events, links, and messages -------+--> Intake --> receive --> engine --> Peers::try_send
+//!   core: events, links, and messages -------+--> Intake --> recv -----> engine --> Peers::try_send
 //!   sockets of the links --------------------+                  '-- no input is left --> Peers::flush
 //! ```
 //!
@@ -18,6 +18,9 @@ mod peers;
 pub(crate) mod task;
 mod thread;
 
+use std::net::IpAddr;
+use std::sync::mpsc::TryRecvError;
+
 use bytes::Bytes;
 
 pub use self::mail::InputSender;
@@ -26,16 +29,17 @@ pub use self::peers::Peers;
 pub use self::task::TokioInputs;
 pub use self::thread::Inputs;
 use crate::id::MemberId;
+use crate::proto::connection::unreachable::UnreachableReason;
 use crate::raftpb::Priority;
 use crate::requests::Responder;
 
 /// One input of an engine. `T` is what the application's own threads or tasks send to it.
 ///
-/// If the engine has not yet taken a `Connected`, `Loss` or `Room`, a later equal one takes its place.
+/// If the engine has not yet taken a report about a peer, a later one of the same kind takes its place.
 #[derive(Debug)]
 #[non_exhaustive]
-pub enum Input<T> {
-    /// A message of a peer. The [delivery contract](crate#delivery-contract) says what arrives.
+pub enum Input<T = ()> {
+    /// A message of a peer. The [delivery contract](crate::manual::guide#delivery-contract) says what arrives.
     Message {
         /// The sender.
         from: MemberId,
@@ -44,7 +48,7 @@ pub enum Input<T> {
         /// A slice of a receive buffer. It can keep up to eight times its size in memory, and a small one up to 8 KiB.
         bytes: Bytes,
     },
-    /// What a peer has sent with [`Transport::request`](crate::Transport::request).
+    /// What a peer has sent with [`Peers::request`].
     Request {
         /// The sender.
         from: MemberId,
@@ -75,8 +79,8 @@ pub enum Input<T> {
         /// Each priority has its own queue.
         priority: Priority,
     },
-    /// A member that is no peer has dialled, and was refused. [`Engine::report_unknown`](crate::Engine::report_unknown) says how to
-    /// admit it, and what was checked.
+    /// A member that is no peer has dialled, and was refused. [`Peers::add_peer`] admits it. It is reported only if it has set
+    /// `Config::peer_urls`, and was not removed. Without mutual TLS and a `Tls::verifier`, any program can claim any id.
     Unknown {
         /// The id that it claims.
         member: MemberId,
@@ -85,6 +89,68 @@ pub enum Input<T> {
     },
     /// What an [`InputSender`] has sent.
     Local(T),
-    /// The transport was stopped, and all earlier input was taken. Each further call returns this again.
+    /// `receive` and `try_receive` return this for ever where `recv` returns `None`.
+    #[doc(hidden)]
     Stopped,
+    /// What a process has sent with [`ask`](crate::ask). It need not be a member, and only TLS keeps strangers out.
+    Question {
+        /// The address from which it has connected.
+        from: IpAddr,
+        /// The question.
+        body: Bytes,
+        /// Sends the answer, from any thread. Dropping it declines the question.
+        responder: Responder,
+    },
+    /// A peer has no link, and a dial has failed. The transport keeps dialling, and reports each reason once in 10 s.
+    Unreachable {
+        /// The peer.
+        peer: MemberId,
+        /// Why the dial has failed.
+        reason: UnreachableReason,
+    },
+    /// The peer is another process than at its last connection, so it may have lost what it had in memory. `Connected` follows.
+    Restarted {
+        /// The peer.
+        peer: MemberId,
+    },
+    /// A peer has removed this member with [`Peers::remove_peer`]. This is repeated every 10 s.
+    Removed {
+        /// That peer.
+        by: MemberId,
+    },
+    /// Two processes have the id of a peer. This is repeated every 10 s, until an operator stops one of them.
+    DuplicateId {
+        /// The id.
+        peer: MemberId,
+        /// The address of the process that keeps the links.
+        first: String,
+        /// The address of the process that is refused.
+        second: String,
+    },
+}
+
+impl<T> Input<T> {
+    /// Programs that call `receive` or `try_receive` do not expect these inputs, so those calls skip them.
+    const fn needs_recv(&self) -> bool {
+        matches!(
+            self,
+            Self::Question { .. }
+                | Self::Unreachable { .. }
+                | Self::Restarted { .. }
+                | Self::Removed { .. }
+                | Self::DuplicateId { .. }
+        )
+    }
+}
+
+/// What `try_receive` returns, given `try_recv`.
+fn try_receive<T>(mut try_recv: impl FnMut() -> Result<Input<T>, TryRecvError>) -> Option<Input<T>> {
+    loop {
+        match try_recv() {
+            Ok(input) if input.needs_recv() => {}
+            Ok(input) => return Some(input),
+            Err(TryRecvError::Empty) => return None,
+            Err(TryRecvError::Disconnected) => return Some(Input::Stopped),
+        }
+    }
 }

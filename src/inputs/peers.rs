@@ -1,28 +1,45 @@
 //! The sending end of an engine that reads its links itself, and the list of streams that it has not flushed.
 
 use std::fmt;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::task::Waker;
+use std::time::Duration;
 
 use bytes::Bytes;
 
 use crate::engine::SendError;
+use crate::error::PeerError;
 use crate::id::MemberId;
 use crate::proto::codec::StreamKind;
 use crate::proto::stream::round_robin::Slices;
 use crate::raftpb::Priority;
+use crate::requests::{RequestError, Response};
 use crate::runtime::clock;
+use crate::runtime::stop::Closing;
 use crate::shared::peer::PeerShared;
 use crate::shared::send::SendCall;
 use crate::sync::{Mutex, Presence};
 use crate::transport::{Transport, UntilUp, send_result};
 
-/// Sends an engine's messages. Clones refer to the same transport, and any thread or task may use them.
+/// Sends an engine's messages, and manages its peers. Clones refer to the same transport, and any thread or task may use them.
 ///
 /// Messages are encoded at once, and **written when the engine has no more input**, so that all answers to a burst share one write.
 /// They leave earlier if 56 KiB wait for one peer, or if the engine has had input for 500 µs. With many peers the engine
 /// reads between its writes. If the engine blocks and has not called
-/// [`Peers::flush`], they leave within 100 ms. While it sleeps in `Inputs::receive`, the message of another thread is written at once.
+/// [`Peers::flush`], they leave within 100 ms. While it sleeps in `Inputs::recv`, the message of another thread is written at once.
+///
+/// ```no_run
+/// # async fn run(peers: raftring::Peers) -> Result<(), Box<dyn std::error::Error>> {
+/// use raftring::Priority;
+///
+/// peers.add_peer(2, ["http://10.0.0.2:2380"])?;
+/// peers.try_send(2, Priority::Urgent, "vote for me")?;
+/// peers.remove_peer(3);
+/// let is_delivered = peers.stop().await;
+/// # Ok(())
+/// # }
+/// ```
 #[derive(Clone)]
 pub struct Peers {
     transport: Transport,
@@ -47,14 +64,82 @@ impl Peers {
         Self { transport, shared: Arc::new(Shared { unflushed: Mutex::default(), presence }) }
     }
 
-    /// The transport: it adds and removes peers, sends requests, injects faults, has the metrics, and stops.
+    /// The id of this member.
+    #[must_use]
+    pub fn id(&self) -> MemberId {
+        self.transport.id()
+    }
+
+    /// The addresses at which this member listens, without unix sockets.
+    #[must_use]
+    pub fn local_addrs(&self) -> &[SocketAddr] {
+        self.transport.local_addrs()
+    }
+
+    /// Adds a peer and dials it, also one that was removed. For an existing peer it sets the URLs of the next dials, and links that are up stay.
+    ///
+    /// # Errors
+    /// If the id is 0 or this member's own, a URL is not like `http://host:port`, or the transport was stopped.
+    pub fn add_peer<S: AsRef<str>>(
+        &self,
+        id: impl Into<MemberId>,
+        urls: impl IntoIterator<Item = S>,
+    ) -> Result<(), PeerError> {
+        let urls = Vec::from_iter(urls);
+        self.transport.admit(id.into(), &Vec::from_iter(urls.iter().map(S::as_ref)))
+    }
+
+    /// Delivers what was sent to a peer, closes its links, and keeps it out until [`Peers::add_peer`]. It gets
+    /// [`Input::Removed`](crate::Input::Removed).
+    ///
+    /// The id need not be a peer. Nothing is stored, so call this again after a restart.
+    pub fn remove_peer(&self, id: impl Into<MemberId>) -> Closing {
+        Closing::new(self.transport.shut_out(id.into()))
+    }
+
+    /// Sends a request at once, which the peer gets as [`Input::Request`](crate::Input::Request).
+    ///
+    /// Wait for the response outside of the engine: two engines that wait for each other would both time out.
+    ///
+    /// ```no_run
+    /// # async fn run(peers: raftring::Peers) -> Result<(), raftring::RequestError> {
+    /// let timeout = std::time::Duration::from_secs(1);
+    /// let response = peers.request(2, raftring::Priority::Urgent, "read index", timeout)?.await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// If the request is not sent. [`Response`] returns later errors.
+    pub fn request(
+        &self,
+        to: impl Into<MemberId>,
+        priority: Priority,
+        body: impl Into<Bytes>,
+        timeout: Duration,
+    ) -> Result<Response, RequestError> {
+        self.transport.request(to, priority.into(), body, timeout)
+    }
+
+    /// Delivers what was sent to connected peers, and stops the transport. The engine's `recv` then returns `None`.
+    pub fn stop(&self) -> Closing {
+        Closing::new(self.transport.stop())
+    }
+
+    /// All metrics, in the text format of Prometheus.
+    #[must_use]
+    pub fn metrics_text(&self) -> String {
+        self.transport.metrics_text()
+    }
+
+    /// The transport, for fault injection and detailed statistics.
     #[must_use]
     pub const fn transport(&self) -> &Transport {
         &self.transport
     }
 
     /// Sends one message, and never waits. Messages of one priority to one peer keep their order. The
-    /// [delivery contract](crate#delivery-contract) says which can be lost.
+    /// [delivery contract](crate::manual::guide#delivery-contract) says which can be lost.
     ///
     /// # Errors
     /// If the message is not sent. [`Input::Room`](crate::Input::Room) follows [`SendError::Full`], and

@@ -5,6 +5,7 @@ use std::io;
 use std::mem;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
+use std::sync::mpsc::{RecvTimeoutError, TryRecvError};
 use std::task::{Wake, Waker};
 use std::time::{Duration, Instant};
 
@@ -23,10 +24,11 @@ const WAIT_MAX: Duration = Duration::from_secs(3_600);
 
 /// All input of an engine that runs on its own thread. It takes the place of that thread's channel.
 ///
-/// The thread reads its connections inside [`Inputs::receive`], and writes there what it has sent with [`Peers`]. It may block
+/// The thread reads its connections inside [`Inputs::recv`], and writes there what it has sent with [`Peers`]. It may block
 /// between two calls for any time: nothing is lost, and no connection closes. Dropping this stops the transport.
 ///
 /// ```no_run
+/// use std::sync::mpsc::RecvTimeoutError;
 /// use std::time::{Duration, Instant};
 /// use raftring::{Config, Input, Inputs, Listen, Priority};
 ///
@@ -34,22 +36,22 @@ const WAIT_MAX: Duration = Duration::from_secs(3_600);
 /// let mut config = Config::new(1, 0x1000);
 /// config.listen = Listen::Address("10.0.0.1:2380".parse()?);
 /// let (peers, mut inputs) = Inputs::<Vec<u8>>::start(config)?;
-/// peers.transport().add_peer(2, ["http://10.0.0.2:2380"])?;
+/// peers.add_peer(2, ["http://10.0.0.2:2380"])?;
 /// let mut tick = Instant::now();
 /// loop {
-///     match inputs.receive(tick) {
-///         None => tick = Instant::now() + Duration::from_millis(100),
-///         Some(Input::Message { from, bytes, .. }) => println!("{from} has sent {bytes:?}"),
-///         Some(Input::Local(write)) => _ = peers.try_send(2, Priority::Bulk, write),
-///         Some(Input::Stopped) => return Ok(()),
-///         Some(_) => {}
+///     match inputs.recv_deadline(tick) {
+///         Ok(Input::Message { from, bytes, .. }) => println!("{from} has sent {bytes:?}"),
+///         Ok(Input::Local(write)) => _ = peers.try_send(2, Priority::Bulk, write),
+///         Ok(_) => {}
+///         Err(RecvTimeoutError::Timeout) => tick = Instant::now() + Duration::from_millis(100),
+///         Err(RecvTimeoutError::Disconnected) => return Ok(()),
 ///     }
 /// }
 /// # }
 /// ```
 pub struct Inputs<T = ()> {
     pub(crate) intake: Intake<T>,
-    /// The last call has returned `None` for its deadline.
+    /// The last call has timed out.
     has_timed_out: bool,
 }
 
@@ -94,35 +96,89 @@ impl<T> Inputs<T> {
         self.intake.sender()
     }
 
-    /// Waits for the next input, until `deadline` if that is not `None`. Before it waits, it writes what was sent.
+    /// Waits for the next input. Before it waits, it writes what was sent.
     ///
-    /// Returns `None` once the deadline has passed, even if input waits, so that a flood delays no tick. It does not do so twice in
-    /// a row while input waits.
+    /// Returns `None` once the transport was stopped, and all earlier input was taken.
+    pub fn recv(&mut self) -> Option<Input<T>> {
+        self.wait_until(None);
+        self.intake.next()
+    }
+
+    /// Like [`Inputs::recv`], until a deadline.
+    ///
+    /// # Errors
+    /// `Timeout` comes once the deadline has passed, even if input waits, so that a flood delays no tick. It does not come twice in a
+    /// row while input waits. `Disconnected` follows a stop.
+    pub fn recv_deadline(&mut self, deadline: Instant) -> Result<Input<T>, RecvTimeoutError> {
+        self.recv_until(Some(deadline))
+    }
+
+    /// Like [`Inputs::recv`], for at most this time.
+    ///
+    /// # Errors
+    /// `Timeout` if there is no input, and `Disconnected` after a stop.
+    pub fn recv_timeout(&mut self, timeout: Duration) -> Result<Input<T>, RecvTimeoutError> {
+        // A timeout is no tick, so it never precedes input that waits.
+        self.has_timed_out = true;
+        self.recv_until(clock::now().checked_add(timeout))
+    }
+
+    /// Returns an input that has arrived, for an engine that collects a batch. It does not wait, and may leave messages unwritten.
+    ///
+    /// # Errors
+    /// `Empty` if there is no input, and `Disconnected` after a stop.
+    pub fn try_recv(&mut self) -> Result<Input<T>, TryRecvError> {
+        self.look(clock::now(), false);
+        self.intake.try_next()
+    }
+
+    /// The predecessor of [`Inputs::recv_deadline`]. It returns `None` for a timeout, and `Input::Stopped` after a stop.
+    #[doc(hidden)]
     pub fn receive(&mut self, deadline: impl Into<Option<Instant>>) -> Option<Input<T>> {
         let deadline = deadline.into();
+        loop {
+            match self.recv_until(deadline) {
+                Ok(input) if input.needs_recv() => self.has_timed_out = true,
+                Ok(input) => return Some(input),
+                Err(RecvTimeoutError::Timeout) => return None,
+                Err(RecvTimeoutError::Disconnected) => return Some(Input::Stopped),
+            }
+        }
+    }
+
+    /// The predecessor of [`Inputs::try_recv`].
+    #[doc(hidden)]
+    pub fn try_receive(&mut self) -> Option<Input<T>> {
+        super::try_receive(|| self.try_recv())
+    }
+
+    #[inline]
+    fn recv_until(&mut self, deadline: Option<Instant>) -> Result<Input<T>, RecvTimeoutError> {
+        if !self.wait_until(deadline) {
+            return Err(RecvTimeoutError::Timeout);
+        }
+        self.intake.next().ok_or(RecvTimeoutError::Disconnected)
+    }
+
+    /// Returns true when an input is ready or the transport has stopped, and false at the deadline.
+    fn wait_until(&mut self, deadline: Option<Instant>) -> bool {
         let mut now = clock::now();
         loop {
             let is_late = deadline.is_some_and(|at| now >= at);
             if is_late && !mem::replace(&mut self.has_timed_out, true) {
-                return None;
+                return false;
             }
             if self.look(now, is_late) {
                 self.has_timed_out = false;
-                return self.intake.next();
+                return true;
             }
             if is_late {
                 self.intake.peers.flush();
-                return None;
+                return false;
             }
             let left = deadline.map_or(WAIT_MAX, |at| at.saturating_duration_since(now).min(WAIT_MAX));
             now = self.wait(if self.begin_wait() { left } else { Duration::ZERO });
         }
-    }
-
-    /// Returns an input that has arrived, for an engine that collects a batch. It neither waits nor flushes.
-    pub fn try_receive(&mut self) -> Option<Input<T>> {
-        self.look(clock::now(), false);
-        self.intake.try_next()
     }
 
     /// Returns true if input is ready. `is_thorough` is true if no wait follows, which would find what the sockets have.

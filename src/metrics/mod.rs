@@ -1,4 +1,4 @@
-//! Metrics: etcd's `etcd_network_*` ("Metrics" in `docs/transport/protocol.md`), raftring's own, and the counters behind them.
+//! Metrics: etcd's `etcd_network_*` ("Metrics" in [the protocol](crate::manual::protocol)), raftring's own, and the counters behind them.
 //!
 //! [`Transport::metrics_text`](crate::Transport::metrics_text) returns them in the Prometheus text format,
 //! [`metrics_of`](crate::metrics_of) as [`Families`]. Any thread may read them.

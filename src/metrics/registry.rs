@@ -1,5 +1,5 @@
 //! The metrics of a transport: looks up the metrics of a member, and exports all as [`Families`]. Label
-//! cardinality is bounded ("Input that etcd does not survive" in `docs/transport/protocol.md`).
+//! cardinality is bounded ("Input that etcd does not survive" in [the protocol](crate::manual::protocol)).
 
 use std::sync::Arc;
 

@@ -5,6 +5,7 @@ use std::os::fd::{AsRawFd, BorrowedFd};
 use std::time::Duration;
 
 use crate::proto::connection::Retransmitting;
+use crate::proto::connection::send_buffer::SendTimes;
 use crate::runtime::driver::SocketView;
 use crate::runtime::driver::stand_in::SimulatedSocket;
 
@@ -47,16 +48,20 @@ impl TcpInfo {
         Duration::from_micros(self.0.tcpi_rtt.into())
     }
 
-    /// Returns `None` unless the kernel is retransmitting after a timeout. Probes of a closed window do not count.
+    /// Returns `None` unless the kernel is retransmitting after a timeout. If its own firewall drops the packets, it counts probes
+    /// instead. Probes of a closed window do not count.
     pub(crate) fn retransmitting(&self) -> Option<Retransmitting> {
         let unacknowledged_for = Duration::from_millis(self.0.tcpi_last_ack_recv.into());
-        (self.0.tcpi_retransmits > 0)
+        let cannot_send = self.0.tcpi_probes > 0 && self.0.tcpi_snd_wnd > 0 && self.0.tcpi_notsent_bytes > 0;
+        (self.0.tcpi_retransmits > 0 || cannot_send)
             .then(|| Retransmitting { unacknowledged_for, round_trip: self.round_trip() })
     }
 
-    /// True if the path could have carried more than the send buffer has held, for a second and for a fifth of the busy time.
-    pub(crate) const fn is_limited_by_send_buffer(&self) -> bool {
-        let limited_us = self.0.tcpi_sndbuf_limited;
-        limited_us >= 1_000_000 && limited_us >= self.0.tcpi_busy_time / 5 && self.0.tcpi_min_rtt >= 1_000
+    /// Returns `None` below a round trip of 1 ms, where a larger send buffer would not help.
+    pub(crate) fn send_times(&self) -> Option<SendTimes> {
+        (self.0.tcpi_min_rtt >= 1_000).then(|| SendTimes {
+            busy: Duration::from_micros(self.0.tcpi_busy_time),
+            limited: Duration::from_micros(self.0.tcpi_sndbuf_limited),
+        })
     }
 }

@@ -154,8 +154,11 @@ impl ReadLoop {
             Incoming::Link(_, writing) => (None, Some(writing.clone())),
         };
         let transport = &peer.transport.shared;
-        let receiver =
+        let mut receiver =
             Receiver::new(transport, &peer.shared, self.kind, body, &std::mem::take(&mut from.rest));
+        if !peer.has_history() {
+            receiver.decoder.refuse_compressed();
+        }
         let reads_links =
             transport.application.reading_engine().is_some() || transport.config.link_runtime.is_some();
         let socket = (link.is_some() && reads_links).then(|| from.conn.duplicate().ok()).flatten();

@@ -1,4 +1,4 @@
-//! The body of a request while it is received. See `docs/transport/protocol.md`, "Pipeline: the server's checks" and "Snapshots:
+//! The body of a request while it is received. See [the protocol](crate::manual::protocol), "Pipeline: the server's checks" and "Snapshots:
 //! the receiver".
 
 use std::ops::Range;

@@ -1,4 +1,4 @@
-//! Peer URLs: where a member listens. See `docs/transport/protocol.md`, "Peer URLs".
+//! Peer URLs: where a member listens. See [the protocol](crate::manual::protocol), "Peer URLs".
 //!
 //! Member ids are computed from the text of the URLs, so the text is kept as configured, except for
 //! surrounding whitespace and the case of the scheme.
@@ -82,7 +82,7 @@ impl PeerUrl {
     /// dialled anyway.
     ///
     /// # Errors
-    /// The rule of "Peer URLs" in `docs/transport/protocol.md` that is violated.
+    /// The rule of "Peer URLs" in [the protocol](crate::manual::protocol) that is violated.
     pub fn parse(text: &str) -> Result<Self, PeerUrlError> {
         let text = text.trim();
         if text.len() > PEER_URL_BYTES_MAX {

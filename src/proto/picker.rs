@@ -1,4 +1,4 @@
-//! Selects which of a member's URLs to dial. See `docs/transport/protocol.md`, "Choice of the URL", and etcd's `urlpick.go`.
+//! Selects which of a member's URLs to dial. See [the protocol](crate::manual::protocol), "Choice of the URL", and etcd's `urlpick.go`.
 
 use super::peer_url::{PeerUrl, PeerUrls};
 

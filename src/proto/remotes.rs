@@ -1,5 +1,5 @@
 //! Remotes: members that are known by id and URLs but are not peers (yet). They are added by the application, or they announced
-//! themselves. See `docs/transport/protocol.md`, "Members that announce themselves", "Remotes" and "Input that etcd does not
+//! themselves. See [the protocol](crate::manual::protocol), "Members that announce themselves", "Remotes" and "Input that etcd does not
 //! survive".
 
 use std::collections::BTreeMap;
@@ -163,7 +163,7 @@ mod tests {
         assert!(remotes.is_of_host(id(1)) && remotes.is_of_host(id(2)));
     }
 
-    /// "Input that etcd does not survive" in `docs/transport/protocol.md`.
+    /// "Input that etcd does not survive" in [the protocol](crate::manual::protocol).
     #[test]
     fn unknown_senders_are_limited_and_replace_only_unused_remotes() {
         let start = Instant::now();

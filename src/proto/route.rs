@@ -1,4 +1,4 @@
-//! Routes a message to a stream or the pipeline. See `docs/transport/protocol.md`, "Which message goes where" and
+//! Routes a message to a stream or the pipeline. See [the protocol](crate::manual::protocol), "Which message goes where" and
 //! "Choice of the way", and etcd's `peer.pick`.
 
 use crate::raft::Via;
@@ -88,7 +88,7 @@ mod tests {
         }
     }
 
-    /// "Which message goes where" in `docs/transport/protocol.md`.
+    /// "Which message goes where" in [the protocol](crate::manual::protocol).
     #[test]
     fn every_type_that_is_sent_has_its_normal_way() {
         for number in 0..=23 {

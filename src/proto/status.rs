@@ -1,4 +1,4 @@
-//! Whether a peer is active, and when its failures are reported. See `docs/transport/protocol.md`, "Active or inactive".
+//! Whether a peer is active, and when its failures are reported. See [the protocol](crate::manual::protocol), "Active or inactive".
 //!
 //! As in etcd, the reason reads `failed to <action> <peer> on <source> (<reason>)`. Actions are `dial`, `read`,
 //! `write`, `heartbeat` and `post`; sources are the two streams, `pipeline` and `sendMsgSnap`.

@@ -6,7 +6,7 @@ use std::fmt;
 use crate::raft::Via;
 use crate::raftpb::Priority;
 
-/// One of the two streams ("Stream handshake: paths" in `docs/transport/protocol.md`).
+/// One of the two streams ("Stream handshake: paths" in [the protocol](crate::manual::protocol)).
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub enum StreamKind {
     /// MsgApp, encoded with msgappv2.

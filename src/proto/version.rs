@@ -1,4 +1,4 @@
-//! Versions and their compatibility in handshakes. See `docs/transport/protocol.md`, "Version strings", "Version check" and
+//! Versions and their compatibility in handshakes. See [the protocol](crate::manual::protocol), "Version strings", "Version check" and
 //! "Releases that support streams".
 
 use std::cmp::Ordering;
@@ -17,7 +17,7 @@ pub struct Versions {
     pub min_cluster: Version,
 }
 
-/// Why two members are incompatible ("Version check" in `docs/transport/protocol.md`).
+/// Why two members are incompatible ("Version check" in [the protocol](crate::manual::protocol)).
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum Incompatible {
     /// The remote member is older than the oldest release that we are compatible with.
@@ -45,7 +45,7 @@ impl Version {
     }
 
     /// Parses strictly: `3.5` and `v3.5.0` are `None` (etcd crashes on them, "Input that etcd does not survive" in
-    /// `docs/transport/protocol.md`).
+    /// [the protocol](crate::manual::protocol)).
     pub fn parse(text: &str) -> Option<Self> {
         semver::Version::parse(text).ok().map(Self)
     }
@@ -64,7 +64,7 @@ impl Version {
     }
 
     /// Whether a server of this release, older than ours, supports both current streams: the table of "Releases that
-    /// support streams" in `docs/transport/protocol.md` (`checkStreamSupport`).
+    /// support streams" in [the protocol](crate::manual::protocol) (`checkStreamSupport`).
     pub const fn supports_streams(&self) -> bool {
         matches!((self.0.major, self.0.minor), (2, 1..=3) | (3, 0..=8))
     }

@@ -25,7 +25,7 @@ impl Message {
     }
 
     /// True for the message that keeps an idle stream alive: a MsgHeartbeat with `from` and `to` 0, whatever its other
-    /// fields ("`message` stream" in `docs/transport/protocol.md`). Agrees with `isLinkHeartbeatMessage`.
+    /// fields ("`message` stream" in [the protocol](crate::manual::protocol)). Agrees with `isLinkHeartbeatMessage`.
     ///
     /// Never passed to raft.
     pub fn is_link_heartbeat(&self) -> bool {
@@ -98,7 +98,7 @@ impl Message {
 
 impl Snapshot {
     /// True if the snapshot is empty: no data, no members, all numbers zero. etcd 3.4 and 3.5 put such a
-    /// snapshot into every message ("Which fields are written" in `docs/transport/protocol.md`).
+    /// snapshot into every message ("Which fields are written" in [the protocol](crate::manual::protocol)).
     pub fn is_blank(&self) -> bool {
         let is_blank = |state: &ConfState| {
             let ConfState { voters, learners, voters_outgoing, learners_next, .. } = state;

@@ -81,6 +81,31 @@ impl Future for StopHandle {
     }
 }
 
+/// A stop or a removal that [`Peers`](crate::Peers) has begun. It takes at most 5 s, and goes on if this is dropped.
+///
+/// Await it on any runtime, or call [`Closing::wait`]. The result is true if [all was delivered](StopHandle::is_delivered).
+#[derive(Clone, Debug)]
+pub struct Closing(Waiter<bool>);
+
+impl Closing {
+    pub(crate) fn new(handle: StopHandle) -> Self {
+        Self(handle.0)
+    }
+
+    /// Blocks until the links have closed. Returns true if all was delivered.
+    pub fn wait(self) -> bool {
+        self.0.wait(None) == Some(true)
+    }
+}
+
+impl Future for Closing {
+    type Output = bool;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<bool> {
+        self.0.poll(cx)
+    }
+}
+
 /// Counts tasks. After [`TaskCount::close`], the stop handles complete when the last task finishes.
 #[derive(Default)]
 pub(crate) struct TaskCount {

@@ -11,9 +11,11 @@ use crate::proto::handshake::Refusal;
 use crate::proto::http::head::{Framing, HeadWriter, RequestHead, WholeHead, name};
 use crate::proto::limiter::Sender;
 use crate::proto::probe::write_probe_answer;
-use crate::routes::{Answer, Reply, Request, Routes};
+use crate::requests::Responder;
+use crate::routes::{Answer, QUESTION_BYTES_MAX, Reply, Request};
 use crate::runtime::clock::now_unix_s;
-use crate::runtime::oneshot;
+use crate::runtime::{clock, oneshot};
+use crate::shared::application::ReadsLinks;
 use crate::tls::READ_ONLY_UNIT;
 
 /// The limit on probes per second that get a response. 128 members send 64.
@@ -23,7 +25,7 @@ const PROBES: u32 = 1_000;
 const PROBE_BODY_BYTES_MAX: usize = 64 << 10;
 
 impl Served<'_> {
-    /// Responds to a probe, with any method and headers ("Probing: the server" in `docs/transport/protocol.md`).
+    /// Responds to a probe, with any method and headers ("Probing: the server" in [the protocol](crate::manual::protocol)).
     pub(super) async fn probe(&mut self, request: &RequestHead<'_>) -> Result<Response, Refusal> {
         if !self.endpoint.limits.probes.borrow_mut().take(PROBES, Instant::now()) {
             return Err(Refusal::Busy);
@@ -35,21 +37,40 @@ impl Served<'_> {
         Ok(Response { head, body: Bytes::new(), keep_alive })
     }
 
+    /// Passes the question of a process that may be no member to the engine.
+    pub(super) async fn question(
+        &mut self,
+        engine: &dyn ReadsLinks,
+        head: WholeHead<'_>,
+        request: &RequestHead<'_>,
+    ) -> Result<Response, Refusal> {
+        let serve = |question: Request, reply: Reply| {
+            let responder = Responder::new(|answer| {
+                if let Some(answer) = answer {
+                    reply.answer(Answer::bytes(answer));
+                }
+            });
+            engine.post_question(question.from.ip(), question.body, responder);
+        };
+        self.route(serve, QUESTION_BYTES_MAX, head, request).await
+    }
+
     /// Lets the application handle a request for one of its own paths.
     pub(super) async fn route(
         &mut self,
-        routes: &dyn Routes,
+        serve: impl FnOnce(Request, Reply),
+        bytes_max: usize,
         head: WholeHead<'_>,
         request: &RequestHead<'_>,
     ) -> Result<Response, Refusal> {
         let (endpoint, from) = (self.endpoint, self.conn.remote);
         self.permit = Some(Permit::get(&endpoint.limits.routed, Sender::at(from.ip()))?);
         self.complete_handshake();
-        let body = self.read_body(request, endpoint.shared.config.route_body_bytes_max).await?;
+        let body = self.read_body(request, bytes_max).await?;
         let (sender, answer) = oneshot::channel();
-        let deadline = Instant::now() + endpoint.shared.config.route_timeout;
+        let deadline = clock::now() + endpoint.shared.config.route_timeout;
         self.deadline.set_deadline(deadline + WRITE_TIMEOUT);
-        routes.serve(
+        serve(
             Request {
                 method: request.method.to_owned(),
                 path: request.path.to_owned(),
@@ -62,7 +83,7 @@ impl Served<'_> {
             },
             Reply::new(|answer| sender.send(answer)),
         );
-        let is_over = || endpoint.is_stopping() || Instant::now() >= deadline;
+        let is_over = || endpoint.is_stopping() || clock::now() >= deadline;
         let answer = endpoint.waits.unless(is_over, answer.receive()).await;
         let answer = answer.ok_or(Refusal::HostTimeout)?.ok_or(Refusal::HostSilent)?;
         Ok(written(&answer, request, self.may_keep_alive(request)))

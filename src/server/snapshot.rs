@@ -1,5 +1,5 @@
 //! Serves `POST /raft/snapshot`: reads the message, persists the database in the application's sink, then
-//! passes the message to raft ("Snapshots: the receiver" in `docs/transport/protocol.md`).
+//! passes the message to raft ("Snapshots: the receiver" in [the protocol](crate::manual::protocol)).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

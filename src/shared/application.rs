@@ -1,5 +1,6 @@
 //! Who gets what a transport receives.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -8,6 +9,7 @@ use super::account::LossReport;
 use super::receive::inlet::Inlet;
 use crate::engine::Engine;
 use crate::id::MemberId;
+use crate::proto::connection::unreachable::Setback;
 use crate::raft::Raft;
 use crate::raftpb::Priority;
 use crate::requests::Responder;
@@ -43,10 +45,6 @@ impl Application {
     pub(crate) fn reading_engine(&self) -> Option<&dyn ReadsLinks> {
         if let Self::ReadingEngine(engine) = self { Some(&**engine) } else { None }
     }
-
-    pub(crate) fn is_id_removed(&self, id: MemberId) -> bool {
-        self.raft().is_some_and(|raft| raft.is_id_removed(id))
-    }
 }
 
 /// An engine that reads its links itself. It gets messages through [`Engine::receive`] only while a core reads the link.
@@ -63,6 +61,14 @@ pub(crate) trait ReadsLinks: Engine {
 
     /// A queue that has refused a message has room again.
     fn report_room(&self, peer: MemberId, priority: Priority);
+
+    fn post_question(&self, from: IpAddr, body: Bytes, responder: Responder);
+
+    fn report_setback(&self, peer: MemberId, setback: Setback);
+
+    fn report_restart(&self, peer: MemberId);
+
+    fn report_duplicate(&self, peer: MemberId, first: &str, second: &str);
 
     fn report_stopped(&self);
 }

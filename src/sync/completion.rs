@@ -97,11 +97,11 @@ impl<T: Clone> Waiter<T> {
         if let Some(result) = &state.result {
             return Poll::Ready(result.clone());
         }
+        let replaced = self.number.and_then(|number| state.remove_waker(number));
         let number = *self.number.get_or_insert_with(|| {
             state.last_number += 1;
             state.last_number
         });
-        let replaced = state.remove_waker(number);
         state.wakers.push((number, cx.waker().clone()));
         drop(state);
         drop(replaced);

@@ -141,15 +141,16 @@ fn documents_use_the_terms_of_the_field() {
 }
 
 #[test]
-fn the_rustdoc_and_the_guide_have_the_same_delivery_contract() {
+fn the_rustdoc_has_every_page_of_its_package() {
     let tree = Tree::read();
     let text_of = |path| &tree.files.iter().find(|file| file.path == path).expect("it is there").text;
-    let contract = |text: &str| {
-        let (_, rest) = text.split_once("# Delivery contract\n").expect("a heading");
-        rest.split_once("\n#").expect("another heading").0.to_owned()
-    };
-    let rustdoc = text_of("src/lib.rs").replace("//! ", "").replace("//!", "");
-    assert_eq!(contract(&rustdoc), contract(text_of("docs/transport/guide.md")));
+    let elsewhere = ["transport/crate.md", "transport/openraft.md"];
+    for (folder, manual) in [("transport/", "src/manual.rs"), ("member/", "member/src/manual.rs")] {
+        let pages = tree.documents().filter_map(|file| file.path.strip_prefix("docs/"));
+        for page in pages.filter(|page| page.starts_with(folder) && !elsewhere.contains(page)) {
+            assert!(text_of(manual).contains(page), "add {page} to {manual}");
+        }
+    }
 }
 
 #[test]
@@ -160,11 +161,11 @@ fn code_in_documents_is_that_of_an_example() {
         path: paths.join(" or "),
         text: paths.iter().map(|&path| &*of(path).text).collect(),
     };
-    assert_tidy(&documents::excerpts(
-        of("README.md"),
-        &either(&["examples/ping.rs", "member/examples/notes/program.rs"]),
-    ));
-    let machines = either(&["member/examples/map.rs", "member/examples/sqlite/queue.rs"]);
+    let machines = either(&[
+        "member/examples/notes/program.rs",
+        "member/examples/map.rs",
+        "member/examples/sqlite/queue.rs",
+    ]);
     assert_tidy(&documents::excerpts(of("docs/member/guide.md"), &machines));
     let sharded = either(&[
         "member/examples/names/program.rs",
@@ -174,6 +175,8 @@ fn code_in_documents_is_that_of_an_example() {
     ]);
     assert_tidy(&documents::excerpts(of("docs/member/shards.md"), &sharded));
     for (page, example) in [
+        ("README.md", "examples/ping.rs"),
+        ("docs/transport/crate.md", "examples/ping.rs"),
         ("docs/transport/on-a-thread.md", "examples/own_messages.rs"),
         ("docs/transport/on-tokio.md", "examples/own_messages_on_tokio.rs"),
         ("docs/transport/replicated-map.md", "examples/three_nodes.rs"),

@@ -53,6 +53,8 @@ pub(crate) fn root() -> PathBuf {
 fn read_folder(folder: &Path, files: &mut Vec<File>) {
     let mut entries: Vec<_> =
         fs::read_dir(folder).expect("a folder").map(|e| e.expect("an entry").path()).collect();
+    // Packages have links to their pages, which are checked at their own paths.
+    entries.retain(|path| !path.is_symlink());
     entries.sort();
     for path in entries {
         let name = path.file_name().and_then(|name| name.to_str()).expect("a name in UTF-8");

@@ -50,7 +50,7 @@ impl Layout {
 
     /// Returns a layout in which each shard has 3, 5 or 7 `replicas`, and the cluster places, moves and repairs them by itself.
     /// So each further member adds capacity. With fewer members than replicas, each member has all shards.
-    /// `docs/member/shards.md` in raftring's repository is the guide.
+    /// The manual has [a guide](crate::manual::shards).
     pub const fn spread(shards: u16, replicas: u8) -> Self {
         Self { shards, replicas: Some(replicas), raft_threads: None }
     }

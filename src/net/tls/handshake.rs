@@ -96,8 +96,8 @@ async fn shake_hands(
 pub(super) struct Handshake {
     side: Side,
     received: Vec<u8>,
-    /// Data that followed the last message of the handshake.
-    early: Vec<u8>,
+    /// So many of these bytes are whole records that rustls has seen.
+    shown: usize,
     vocabulary: Vocabulary,
 }
 
@@ -108,26 +108,40 @@ pub(super) enum Side {
 
 impl Handshake {
     pub(super) const fn new(side: Side, vocabulary: Vocabulary) -> Self {
-        Self { side, received: Vec::new(), early: Vec::new(), vocabulary }
+        Self { side, received: Vec::new(), shown: 0, vocabulary }
     }
 
     /// Handles received bytes. Returns the bytes to send, even after an error, and true when the handshake is
     /// complete.
     pub(super) fn handle_bytes(&mut self, bytes: &[u8]) -> (Vec<u8>, Result<bool, TlsError>) {
-        let Self { side, received, early, vocabulary } = self;
-        received.extend_from_slice(bytes);
+        self.received.extend_from_slice(bytes);
         let (mut to_send, mut failure) = (Vec::new(), None);
         loop {
-            let (used, is_blocked) = match side {
+            // rustls gets one record at a time, and none after the handshake. Its answer to a key update would be lost in `finish`.
+            let rest = &self.received[self.shown..];
+            let next = record_len(rest).filter(|len| *len <= rest.len());
+            // It also sees an incomplete record, whose first bytes may show that this is no TLS.
+            let end = if next.is_none() && self.state().is_handshaking() {
+                self.received.len()
+            } else {
+                self.shown
+            };
+            let records = &mut self.received[..end];
+            let (used, is_blocked) = match &mut self.side {
                 Side::Client(client) => {
-                    handle(client.process_tls_records(received), &mut to_send, early, *vocabulary)
+                    handle(client.process_tls_records(records), &mut to_send, self.vocabulary)
                 }
                 Side::Server(server) => {
-                    handle(server.process_tls_records(received), &mut to_send, early, *vocabulary)
+                    handle(server.process_tls_records(records), &mut to_send, self.vocabulary)
                 }
             };
-            received.drain(..used);
+            self.received.drain(..used);
+            self.shown = self.shown.saturating_sub(used);
             match is_blocked {
+                Ok(true) if failure.is_none() && self.state().is_handshaking() => match next {
+                    Some(len) => self.shown += len,
+                    None => break,
+                },
                 Ok(false) => {}
                 Err(TlsError::PlainText) => return (Vec::new(), Err(TlsError::PlainText)),
                 // rustls has queued an alert, which the next calls return.
@@ -135,12 +149,10 @@ impl Handshake {
                 Ok(true) | Err(_) => break,
             }
         }
-        if received.len() + early.len() > RECEIVED_BYTES_MAX {
+        if self.received.len() > RECEIVED_BYTES_MAX {
             failure.get_or_insert_with(|| TlsError::Protocol("the handshake is too long".to_owned()));
         }
-        // If rustls has kept a whole record, it has decrypted the beginning of a message, such as a session ticket.
-        let is_inside_message = record_len(&self.received).is_some_and(|len| len <= self.received.len());
-        let is_complete = !self.state().is_handshaking() && !is_inside_message;
+        let is_complete = !self.state().is_handshaking();
         (to_send, failure.map_or(Ok(is_complete), Err))
     }
 
@@ -159,8 +171,7 @@ impl Handshake {
             Side::Server(server) => server.dangerous_into_kernel_connection().map(keys),
         }
         .map_err(|error| explain(error, self.vocabulary))?;
-        let opener =
-            Opener::new(Arc::clone(&keys), secrets.rx, pool, &self.early, &self.received, self.vocabulary);
+        let opener = Opener::new(Arc::clone(&keys), secrets.rx, pool, &self.received, self.vocabulary);
         Ok((Halves { sealer: Sealer::new(keys, secrets.tx), opener: Box::new(opener) }, certificate))
     }
 }
@@ -170,18 +181,12 @@ impl Handshake {
 fn handle<Data>(
     status: UnbufferedStatus<'_, '_, Data>,
     to_send: &mut Vec<u8>,
-    early: &mut Vec<u8>,
     vocabulary: Vocabulary,
 ) -> (usize, Result<bool, TlsError>) {
     let mut is_blocked = Ok(false);
     match status.state {
         Ok(ConnectionState::EncodeTlsData(mut data)) => append(to_send, |room| data.encode(room)),
         Ok(ConnectionState::TransmitTlsData(data)) => data.done(),
-        Ok(ConnectionState::ReadTraffic(mut traffic)) => {
-            while let Some(Ok(record)) = traffic.next_record() {
-                early.extend_from_slice(record.payload);
-            }
-        }
         // A server without client certificates may write before it has received the last message.
         Ok(ConnectionState::WriteTraffic(_) | ConnectionState::BlockedHandshake) => is_blocked = Ok(true),
         Ok(_) => is_blocked = Err(TlsError::Closed("during the handshake".to_owned())),

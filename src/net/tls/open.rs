@@ -61,19 +61,16 @@ pub(crate) struct Opener {
 }
 
 impl Opener {
-    /// `early` is data that was decrypted during the handshake, and `rest` the encrypted bytes that followed
-    /// it.
+    /// `rest` has the encrypted bytes that followed the handshake.
     pub(super) fn new(
         keys: Arc<Keys>,
         (sequence, secrets): (u64, ConnectionTrafficSecrets),
         pool: &Pool,
-        early: &[u8],
         rest: &[u8],
         vocabulary: Vocabulary,
     ) -> Self {
-        let (plain, sealed) = (0..early.len(), early.len()..early.len() + rest.len());
+        let (plain, sealed) = (0..0, 0..rest.len());
         let mut block = if sealed.end > 0 { room(pool, sealed.end) } else { Block::default() };
-        block[plain.clone()].copy_from_slice(early);
         block[sealed.clone()].copy_from_slice(rest);
         let (cipher, pool) = (keys.decrypter(secrets), pool.clone());
         Self {

@@ -68,7 +68,7 @@ fn receive(parts: &[Part<'_>]) -> (Opener, Vec<u8>) {
             }
         }
     }
-    (Opener::new(keys, (0, secrets()), &Pool::new(), &[], &[], Vocabulary::LIBRARY), sealed.to_vec())
+    (Opener::new(keys, (0, secrets()), &Pool::new(), &[], Vocabulary::LIBRARY), sealed.to_vec())
 }
 
 fn secrets() -> ConnectionTrafficSecrets {

@@ -1,5 +1,5 @@
 //! How long followers take to ack appends, and which followers are much slower than the others. See
-//! `docs/transport/metrics-and-events.md`.
+//! [the manual](crate::manual::metrics_and_events).
 //!
 //! One append is timed per follower, at most every 100 ms, so thousands of fast acks cannot hide a stall. An append
 //! yields no sample if it is rejected, retransmitted, acked in another term or unanswered for 60 s.

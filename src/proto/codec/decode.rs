@@ -3,7 +3,7 @@
 //! Fields in the form that every etcd writes (ascending, each once, the expected wire types) are decoded by hand, with
 //! payloads as slices of the input. For anything else prost decodes *the same range* from its start, so that merging,
 //! unknown fields, packed lists, wrong wire types and errors are handled exactly as prost does ("What decoders accept" in
-//! `docs/transport/protocol.md`). Only unusual senders pay for decoding twice.
+//! [the protocol](crate::manual::protocol)). Only unusual senders pay for decoding twice.
 
 use std::ops::Range;
 

@@ -1,6 +1,6 @@
 //! Which unset fields are written.
 
-/// How a release of etcd encodes its messages ("Which fields are written" in `docs/transport/protocol.md`). Every release can
+/// How a release of etcd encodes its messages ("Which fields are written" in [the protocol](crate::manual::protocol)). Every release can
 /// decode all of them, so the choice matters only if bytes are compared.
 ///
 /// ```text

@@ -17,7 +17,7 @@ use super::{Dialect, SPARE_MAX, Sink};
 use crate::raftpb::{Entry, Message, Snapshot};
 
 /// Keys: field number times 8, plus 0 for a varint or 2 for length-delimited ("Protobuf: messages" in
-/// `docs/transport/protocol.md`).
+/// [the protocol](crate::manual::protocol)).
 pub(super) mod key {
     pub(crate) const ENTRY_TYPE: u8 = 0x08;
     pub(crate) const ENTRY_TERM: u8 = 0x10;

@@ -1,4 +1,4 @@
-//! The `message` stream ("`message` stream" in `docs/transport/protocol.md`, etcd's `msg_codec.go`).
+//! The `message` stream ("`message` stream" in [the protocol](crate::manual::protocol), etcd's `msg_codec.go`).
 //!
 //! ```text
 //!   0        8           8 + n

@@ -1,4 +1,4 @@
-//! Encoders and decoders for streams and their messages. See `docs/transport/protocol.md`, "Frames" and "Protobuf".
+//! Encoders and decoders for streams and their messages. See [the protocol](crate::manual::protocol), "Frames" and "Protobuf".
 //!
 //! ```text
 //!   Message --> Encoder --(message, msgappv2)--> encode --> Sink     written in one pass

@@ -1,4 +1,4 @@
-//! The `msgapp` stream ("`msgapp` stream" in `docs/transport/protocol.md`, etcd's `msgappv2_codec.go`): its encoder, and what the
+//! The `msgapp` stream ("`msgapp` stream" in [the protocol](crate::manual::protocol), etcd's `msgappv2_codec.go`): its encoder, and what the
 //! decoder shares.
 //!
 //! ```text
@@ -68,7 +68,7 @@ impl Track {
 }
 
 /// Encodes frames, as `msgAppV2Encoder.encode` does, but uses `01` only if omitting the head loses nothing ("Input that
-/// etcd does not survive" in `docs/transport/protocol.md`).
+/// etcd does not survive" in [the protocol](crate::manual::protocol)).
 #[derive(Clone, Debug)]
 pub struct MsgAppV2Encoder(Track);
 

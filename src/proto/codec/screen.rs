@@ -18,7 +18,7 @@ pub enum Implausible {
     #[error("the entries of the append are not contiguous")]
     Entries,
     /// A part that raft accesses without a check is missing, e.g. the entry of a MsgReadIndex ("Input that etcd does not
-    /// survive" in `docs/transport/protocol.md`).
+    /// survive" in [the protocol](crate::manual::protocol)).
     #[error("the message lacks a part that its type requires")]
     Lacking,
 }
@@ -44,7 +44,7 @@ pub fn screen(message: &Message, local: MemberId, peer: MemberId) -> Result<(), 
 }
 
 /// A follower forwards these to its leader with their original `from` ("Which message goes where" in
-/// `docs/transport/protocol.md`).
+/// [the protocol](crate::manual::protocol)).
 fn is_forwarded(message: &Message) -> bool {
     use MessageType::{MsgProp, MsgReadIndex, MsgTransferLeader};
     matches!(message.kind(), Some(MsgProp | MsgReadIndex | MsgTransferLeader))

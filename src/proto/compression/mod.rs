@@ -1,4 +1,4 @@
-//! Compresses the bytes of one connection with their history. See `docs/transport/link.md`, "Compression".
+//! Compresses the bytes of one connection with their history. See [the link protocol](crate::manual::link), "Compression".
 //!
 //! ```text
 //!   a write --> Compressor::wants? -- no --> as it is
@@ -36,14 +36,24 @@ const WINDOW_LOG: u32 = 18;
 /// The most that a [`Decompressor`] holds: the window, zstd's tables and blocks, and one piece.
 const DECOMPRESSOR_BYTES: usize = 1 << 20;
 
-/// A shorter write, such as an ack, would gain less than the frame's head costs.
-const WRITE_BYTES_MIN: usize = 128;
+/// The histories of links have their own budget, so that no frame waits for memory which only the end of a link would free.
+#[cfg(feature = "io")]
+pub(crate) static OF_LINKS: Budget = Budget::new();
 
-/// The gain is judged after this many bytes.
+/// A shorter write, such as an ack, would not save a tenth of its IP packet.
+const WRITE_BYTES_MIN: usize = 64;
+
+/// The gain is judged after each write with which this many bytes are complete.
 const JUDGED_BYTES: usize = 32 << 10;
 
-/// After a poor gain so many bytes are sent as they are, and twice as many after each further one.
-const SKIPPED_BYTES_MIN: usize = 128 << 10;
+/// The sample of a long write is taken at so many places.
+const SAMPLED_PLACES: usize = 16;
+
+/// Compression pauses after this many poor results in a row.
+const POOR_RESULTS_MAX: usize = 4;
+
+/// A pause spares this part of the bytes since the last gain. So it ends soon after random data, however long those were.
+const SKIPPED_PART: usize = 8;
 const SKIPPED_BYTES_MAX: usize = 16 << 20;
 
 /// Bytes before and after compression, including those that were sent as they are.
@@ -59,9 +69,9 @@ impl Sizes {
         self.after += after;
     }
 
-    /// True if compression has saved an eighth.
+    /// True if compression has saved a sixteenth.
     const fn has_gained(self) -> bool {
-        self.after <= self.before - self.before / 8
+        self.after <= self.before - self.before / 16
     }
 }
 
@@ -70,9 +80,11 @@ pub(crate) struct Compressor {
     /// Made for the first piece, so a connection that carries only acks takes no memory.
     encoder: Option<zstd::Encoder>,
     unjudged: Sizes,
-    /// The bytes that are still to be sent as they are, and how many that were last time.
+    /// The results and the bytes since the last gain.
+    poor_results: usize,
+    poor_bytes: usize,
+    /// The bytes that may still be sent without a try.
     skips: usize,
-    skipped: usize,
     uncounted: Sizes,
 }
 
@@ -80,20 +92,27 @@ impl Compressor {
     /// Decides about a whole write. If this returns true, pass all of it to [`Compressor::compress`].
     pub(crate) fn wants(&mut self, write: &Chain) -> bool {
         let bytes = write.len();
-        if self.skips == 0 && bytes > PIECE_BYTES && !sample(write).has_gained() {
-            self.skip();
+        if self.unjudged.before >= JUDGED_BYTES {
+            let sizes = std::mem::take(&mut self.unjudged);
+            self.judge(sizes.has_gained(), sizes.before);
         }
-        let wants = self.skips == 0 && bytes >= WRITE_BYTES_MIN;
-        if !wants {
-            self.skips = self.skips.saturating_sub(bytes);
-            self.uncounted.add(bytes, bytes);
+        if bytes <= self.skips {
+            self.skips -= bytes;
+            self.poor_bytes = self.poor_bytes.saturating_add(bytes);
+        } else if bytes > PIECE_BYTES && !sample(write).has_gained() {
+            self.judge(false, bytes);
+        } else if bytes >= WRITE_BYTES_MIN {
+            return true;
         }
-        wants
+        self.uncounted.add(bytes, bytes);
+        false
     }
 
-    fn skip(&mut self) {
-        self.skipped = (2 * self.skipped).clamp(SKIPPED_BYTES_MIN, SKIPPED_BYTES_MAX);
-        self.skips = self.skipped;
+    fn judge(&mut self, has_gained: bool, bytes: usize) {
+        self.poor_results = if has_gained { 0 } else { POOR_RESULTS_MAX.min(self.poor_results + 1) };
+        self.poor_bytes = if has_gained { 0 } else { self.poor_bytes.saturating_add(bytes) };
+        let pauses = self.poor_results == POOR_RESULTS_MAX;
+        self.skips = if pauses { SKIPPED_BYTES_MAX.min(self.poor_bytes / SKIPPED_PART) } else { 0 };
     }
 
     /// Returns the frame for the first `bytes` of the chain.
@@ -111,13 +130,6 @@ impl Compressor {
 
         self.uncounted.add(bytes, frame.len());
         self.unjudged.add(bytes, frame.len());
-        if self.unjudged.before >= JUDGED_BYTES {
-            if std::mem::take(&mut self.unjudged).has_gained() {
-                self.skipped = 0;
-            } else if self.skips == 0 {
-                self.skip();
-            }
-        }
         Ok(frame.into())
     }
 
@@ -127,9 +139,10 @@ impl Compressor {
     }
 }
 
-/// Compresses the middle of a long write alone, because all of that write must then take the same way.
+/// Compresses some parts of a long write alone, because all of that write must then take the same way.
 fn sample(write: &Chain) -> Sizes {
-    let sample = Vec::from_iter(part(write, (write.len() - JUDGED_BYTES) / 2, JUDGED_BYTES)).concat();
+    let at = |place| part(write, write.len() / SAMPLED_PLACES * place, JUDGED_BYTES / SAMPLED_PLACES);
+    let sample = Vec::from_iter((0..SAMPLED_PLACES).flat_map(at)).concat();
     Sizes { before: sample.len(), after: zstd::compressed_size(&sample) }
 }
 
@@ -149,28 +162,29 @@ fn part(chain: &Chain, start: usize, bytes: usize) -> impl Iterator<Item = &[u8]
 pub(crate) enum Unreadable {
     /// The frame is damaged, or its window or its piece is too large.
     Invalid,
-    /// The process has no memory for a further history. The same frame may be tried again.
+    /// The allocation of the history has failed. The same frame may be tried again.
     NoRoom,
 }
 
+/// Reserves the memory of one [`Decompressor`].
+pub(crate) fn reserve_history(budget: &'static Budget) -> Result<Share, NoRoom> {
+    let mut share = Share::of(budget);
+    share.resize_without_slot(DECOMPRESSOR_BYTES)?;
+    Ok(share)
+}
+
+/// Its owner [reserves](reserve_history) its memory, which is allocated for the first piece.
+#[derive(Default)]
 pub(crate) struct Decompressor {
     decoder: Option<zstd::Decoder>,
-    share: Share,
 }
 
 impl Decompressor {
-    pub(crate) const fn new(budget: &'static Budget) -> Self {
-        Self { decoder: None, share: Share::of(budget) }
-    }
-
     /// Returns the piece in the body of a frame.
     pub(crate) fn decompress(&mut self, body: &[u8]) -> Result<Bytes, Unreadable> {
         let decoder = match &mut self.decoder {
             Some(decoder) => decoder,
-            none => {
-                self.share.resize_without_slot(DECOMPRESSOR_BYTES).map_err(|NoRoom| Unreadable::NoRoom)?;
-                none.insert(zstd::Decoder::new().ok_or(Unreadable::NoRoom)?)
-            }
+            none => none.insert(zstd::Decoder::new().ok_or(Unreadable::NoRoom)?),
         };
         decoder.decompress(body).map(Bytes::copy_from_slice).ok_or(Unreadable::Invalid)
     }
@@ -184,7 +198,7 @@ impl fmt::Debug for Compressor {
 
 impl fmt::Debug for Decompressor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Decompressor").field("share", &self.share).finish_non_exhaustive()
+        f.debug_struct("Decompressor").finish_non_exhaustive()
     }
 }
 

@@ -1,10 +1,8 @@
 use rand::rngs::SmallRng;
-use rand::{RngCore, SeedableRng};
+use rand::{Rng, RngCore, SeedableRng};
 use zstd_safe::CParameter;
 
 use super::*;
-
-static BUDGET: Budget = Budget::new();
 
 fn noise(seed: u64, bytes: usize) -> Bytes {
     let mut noise = vec![0; bytes];
@@ -31,7 +29,7 @@ fn send(compressor: &mut Compressor, decompressor: &mut Decompressor, write: &By
 #[test]
 fn a_write_shrinks_by_what_earlier_writes_have_said_in_the_stated_memory() {
     let mut compressor = Compressor::default();
-    let mut decompressor = Decompressor::new(&BUDGET);
+    let mut decompressor = Decompressor::default();
     let record = noise(0, 2_000);
     for _ in 0..500 {
         assert!(send(&mut compressor, &mut decompressor, &record));
@@ -42,15 +40,18 @@ fn a_write_shrinks_by_what_earlier_writes_have_said_in_the_stated_memory() {
 
     let of_sender = compressor.encoder.expect("it has one").0.sizeof();
     let of_receiver = decompressor.decoder.expect("it has one").context.sizeof() + 2 * PIECE_BYTES;
-    assert!(of_sender <= 5 << 18 && of_receiver <= DECOMPRESSOR_BYTES, "{of_sender}, {of_receiver}");
+    assert!(of_receiver <= DECOMPRESSOR_BYTES, "{of_receiver}");
+    let quarters = (of_sender + of_receiver).div_ceil(1 << 18);
+    let claim = format!("takes up to {} MiB at each end", quarters as f64 / 4.0);
+    assert!(include_str!("../../../docs/transport/wide-area.md").contains(&claim), "{claim}");
 }
 
 #[test]
 fn noise_is_soon_sent_as_it_is_and_text_is_compressed_again() {
     for bytes in [1_000, PIECE_BYTES, 1 << 20] {
         let mut compressor = Compressor::default();
-        let mut decompressor = Decompressor::new(&BUDGET);
-        let writes = (8 << 20) / bytes;
+        let mut decompressor = Decompressor::default();
+        let writes = (64 << 20) / bytes;
         let tried =
             (0..writes).filter(|seed| send(&mut compressor, &mut decompressor, &noise(*seed as u64, bytes)));
         assert!(tried.count() <= writes / 16, "{bytes}");
@@ -71,20 +72,59 @@ fn a_piece_or_a_window_beyond_the_limits_is_refused() {
         encoder.0.set_parameter(CParameter::WindowLog(window_log)).expect("it is valid");
         let mut body = Vec::with_capacity(BODY_BYTES_MAX);
         encoder.compress([&vec![0; bytes][..]].into_iter(), &mut body).expect("it compresses");
-        assert_eq!(Decompressor::new(&BUDGET).decompress(&body).is_ok(), is_valid, "{window_log}, {bytes}");
+        assert_eq!(Decompressor::default().decompress(&body).is_ok(), is_valid, "{window_log}, {bytes}");
+    }
+}
+
+/// A line of a log, with about 70 bytes.
+fn record(random: &mut SmallRng) -> Vec<u8> {
+    let [second, package, version] = [60, 500, 20].map(|limit| random.random_range(0..limit));
+    format!("2027-01-03 10:15:{second:02} status half-installed libexample{package}:amd64 1.{version}-2\n")
+        .into()
+}
+
+#[test]
+fn random_values_do_not_turn_compression_off_for_the_records_between_them() {
+    let mut random = SmallRng::seed_from_u64(1);
+    for value_bytes in [2 << 10, 64 << 10, 1 << 20] {
+        let mut messages = Vec::new();
+        for seed in 0..(4 << 20) / value_bytes {
+            messages.push(noise(seed as u64, value_bytes));
+            messages.extend(
+                (0..value_bytes >> 11).map(|_| Bytes::from([(); 29].map(|()| record(&mut random)).concat())),
+            );
+        }
+        let bursts =
+            [1, 7, 64, 256].map(|count| Vec::from_iter(messages.chunks(count).map(<[Bytes]>::concat)));
+        let snapshot = Vec::from_iter(messages.concat().chunks(PIECE_BYTES).map(<[u8]>::to_vec));
+        for writes in bursts.into_iter().chain([snapshot]) {
+            let mut link = Compressor::default();
+            let mut decompressor = Decompressor::default();
+            let mut without_pauses = Compressor::default();
+            for write in writes.into_iter().map(Bytes::from) {
+                send(&mut link, &mut decompressor, &write);
+                for piece in write.chunks(PIECE_BYTES) {
+                    without_pauses
+                        .compress(&write.slice_ref(piece).into(), piece.len())
+                        .expect("it compresses");
+                }
+            }
+            let ratio = link.take_sizes().after as f64 / without_pauses.take_sizes().after as f64;
+            assert!(ratio <= 1.1, "{ratio} with values of {value_bytes} bytes");
+        }
     }
 }
 
 #[test]
-fn a_history_waits_for_room_in_the_budget_and_leaves_the_slot_to_large_frames() {
-    static FULL: Budget = Budget::new();
-    let mut shares = Vec::from([(); 4].map(|()| Share::of(&FULL)));
-    for share in &mut shares {
-        share.resize(64 << 20).expect("room");
+fn single_short_records_save_a_tenth_of_their_packets() {
+    const RECORDS: usize = 2_000;
+    const HEADER_BYTES: usize = RECORDS * 52;
+    let mut random = SmallRng::seed_from_u64(1);
+    let mut compressor = Compressor::default();
+    let mut decompressor = Decompressor::default();
+    for _ in 0..RECORDS {
+        send(&mut compressor, &mut decompressor, &record(&mut random).into());
     }
-    let frame = Compressor::default().compress(&Bytes::from("text").into(), 4).expect("it compresses");
-    let mut decompressor = Decompressor::new(&FULL);
-    assert_eq!(decompressor.decompress(&frame[HEAD_BYTES..]), Err(Unreadable::NoRoom));
-    shares.pop();
-    assert_eq!(decompressor.decompress(&frame[HEAD_BYTES..]), Ok("text".into()));
+    let Sizes { before, after } = compressor.take_sizes();
+    assert!(after + HEADER_BYTES < (before + HEADER_BYTES) * 9 / 10, "{before} bytes became {after}");
 }

@@ -16,6 +16,14 @@ fn error(code: usize) -> io::Error {
     io::Error::other(format!("zstd: {}", zstd_safe::get_error_name(code)))
 }
 
+fn check_room(out: &OutBuffer<'_, Vec<u8>>) -> io::Result<()> {
+    if out.pos() < out.capacity() {
+        Ok(())
+    } else {
+        Err(io::Error::other("zstd: a piece has outgrown its frame"))
+    }
+}
+
 impl Encoder {
     pub(super) fn new() -> io::Result<Self> {
         let mut context = CCtx::try_create().ok_or(io::ErrorKind::OutOfMemory)?;
@@ -34,13 +42,17 @@ impl Encoder {
         let mut out = OutBuffer::around_pos(out, filled);
         for slice in slices {
             let mut input = InBuffer::around(slice);
-            self.0
-                .compress_stream2(&mut out, &mut input, ZSTD_EndDirective::ZSTD_e_continue)
-                .map_err(error)?;
-            assert_eq!(input.pos(), slice.len(), "zstd takes all input while its output has room");
+            // zstd promises only some progress in each call.
+            while input.pos() < slice.len() {
+                check_room(&out)?;
+                self.0
+                    .compress_stream2(&mut out, &mut input, ZSTD_EndDirective::ZSTD_e_continue)
+                    .map_err(error)?;
+            }
         }
-        let unflushed = self.0.flush_stream(&mut out).map_err(error)?;
-        assert_eq!(unflushed, 0, "the output has room for a piece that does not shrink");
+        while self.0.flush_stream(&mut out).map_err(error)? > 0 {
+            check_room(&out)?;
+        }
         Ok(())
     }
 }

@@ -13,8 +13,12 @@ mod outage;
 mod outbound;
 mod redial;
 #[cfg(feature = "io")]
+pub(crate) mod send_buffer;
+#[cfg(feature = "io")]
 pub(crate) mod session;
 mod stall;
+#[cfg(feature = "io")]
+pub(crate) mod unreachable;
 
 pub use inbound::Inbound;
 pub use outage::Outage;

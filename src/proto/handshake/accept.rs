@@ -1,4 +1,4 @@
-//! The server's side of the handshake: decides whether a request is served. See `docs/transport/protocol.md`, "Order of the
+//! The server's side of the handshake: decides whether a request is served. See [the protocol](crate::manual::protocol), "Order of the
 //! checks", "Members that announce themselves", "Stream handshake: the server's checks" and "Pipeline: the server's checks".
 
 use crate::id::MemberId;
@@ -43,7 +43,7 @@ pub enum Accepted {
 }
 
 /// A sender announced its id and URLs: add it as a remote unless it is known (`AddRemote`, "Members that announce
-/// themselves" in `docs/transport/protocol.md`). The announcement is not authenticated.
+/// themselves" in [the protocol](crate::manual::protocol)). The announcement is not authenticated.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Introduction {
     /// The announced id; neither 0 nor our own.
@@ -102,7 +102,7 @@ fn check(
     }
 }
 
-/// "Order of the checks" in `docs/transport/protocol.md`, `checkClusterCompatibilityFromHeader`.
+/// "Order of the checks" in [the protocol](crate::manual::protocol), `checkClusterCompatibilityFromHeader`.
 fn check_cluster(headers: &PeerHeaders<'_>, own: &Identity) -> Result<(), Refusal> {
     let parse = |value| Version::parse_header(value).ok_or(Refusal::BadVersionHeader);
     let remote =
@@ -114,7 +114,7 @@ fn check_cluster(headers: &PeerHeaders<'_>, own: &Identity) -> Result<(), Refusa
     Ok(())
 }
 
-/// "Stream handshake: the server's checks" in `docs/transport/protocol.md`.
+/// "Stream handshake: the server's checks" in [the protocol](crate::manual::protocol).
 fn accept_stream(
     head: &RequestHead<'_>,
     own: &Identity,
@@ -136,7 +136,7 @@ fn accept_stream(
     Ok(Accepted::Stream { kind, peer, echoes: own.echoes && head.echoes })
 }
 
-/// Invalid URLs are ignored; etcd panics ("Input that etcd does not survive" in `docs/transport/protocol.md`).
+/// Invalid URLs are ignored; etcd panics ("Input that etcd does not survive" in [the protocol](crate::manual::protocol)).
 fn introduction(headers: &PeerHeaders<'_>, own: &Identity, from: Option<&str>) -> Option<Introduction> {
     let member = from?.parse().ok().filter(|&member| member != MemberId(0) && member != own.member)?;
     let peer_urls = PeerUrls::parse_header(headers.peer_urls?).ok()?;

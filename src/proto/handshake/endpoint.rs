@@ -1,4 +1,4 @@
-//! The paths that are served. See `docs/transport/protocol.md`, "HTTP: routes".
+//! The paths that are served. See [the protocol](crate::manual::protocol), "HTTP: routes".
 
 /// The endpoint of a path. The method and headers are checked later.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]

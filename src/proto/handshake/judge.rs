@@ -1,4 +1,4 @@
-//! The client's side of the handshake: interprets the response to a stream request. See `docs/transport/protocol.md`, "The
+//! The client's side of the handshake: interprets the response to a stream request. See [the protocol](crate::manual::protocol), "The
 //! client's reading of the response".
 
 use std::cmp::Ordering;
@@ -32,7 +32,7 @@ pub enum DialRefusal {
     #[error("the response's X-Server-Version is invalid")]
     BadVersionHeader,
     /// The server's release is older than ours and not in the table of "Releases that support streams" in
-    /// `docs/transport/protocol.md`.
+    /// [the protocol](crate::manual::protocol).
     #[error("unsupported stream type")]
     UnsupportedStreamType,
     /// The response is from another cluster.
@@ -69,6 +69,9 @@ pub enum DialRefusal {
         /// The beginning of the body, escaped for logs.
         text: String,
     },
+    /// The peer has links to another process with the local member's id.
+    #[error("the peer is connected to another process with this member's ID: stop one of the two")]
+    DuplicateId,
 }
 
 /// Whether [`judge`] needs the body: then read up to [`DIAL_BODY_BYTES_MAX`] of it.
@@ -140,6 +143,7 @@ impl DialRefusal {
             || matches!(
                 self,
                 Self::UnsupportedStreamType
+                    | Self::DuplicateId
                     | Self::NotAMember { status: ..500, .. }
                     | Self::ClusterIdMismatchInReply { .. }
                     | Self::IncompatibleVersion
@@ -184,7 +188,7 @@ mod tests {
         judge(&answer(status, version), b"", &own())
     }
 
-    /// `TestStreamReaderDialResult`, and the table of "The client's reading of the response" in `docs/transport/protocol.md`.
+    /// `TestStreamReaderDialResult`, and the table of "The client's reading of the response" in [the protocol](crate::manual::protocol).
     #[test]
     fn only_200_is_a_stream_and_only_410_is_reported() {
         for status in [200, 201, 204, 301, 403, 404, 405, 410, 412, 500] {

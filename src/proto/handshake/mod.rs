@@ -1,4 +1,4 @@
-//! Handshakes: the checks that client and server make before they exchange messages. See `docs/transport/protocol.md`, "Common
+//! Handshakes: the checks that client and server make before they exchange messages. See [the protocol](crate::manual::protocol), "Common
 //! headers and checks", "Stream handshake" and "Pipeline: the server's checks".
 //!
 //! ```text

@@ -17,7 +17,7 @@ pub enum Refusal {
     MethodNotAllowed(&'static str),
     /// A version header is invalid. Go's handler panics here and cuts the connection.
     BadVersionHeader,
-    /// The releases are incompatible ("Version check" in `docs/transport/protocol.md`).
+    /// The releases are incompatible ("Version check" in [the protocol](crate::manual::protocol)).
     IncompatibleVersion(Incompatible),
     /// The request is from another cluster, or names none.
     ClusterIdMismatch,
@@ -74,7 +74,7 @@ impl Refusal {
     }
 
     /// The text in the body, without the final line feed: etcd's ("Stream handshake: the server's checks", "Pipeline: the
-    /// server's checks" and "Snapshots: the receiver" in `docs/transport/protocol.md`), or our own if etcd has none.
+    /// server's checks" and "Snapshots: the receiver" in [the protocol](crate::manual::protocol)), or our own if etcd has none.
     pub fn text(&self) -> Cow<'static, str> {
         let text = self.response().1;
         match self {

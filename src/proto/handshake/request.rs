@@ -1,4 +1,4 @@
-//! Writes the client's requests, byte for byte as a Go member does. See `docs/transport/protocol.md`, "Requests byte
+//! Writes the client's requests, byte for byte as a Go member does. See [the protocol](crate::manual::protocol), "Requests byte
 //! for byte".
 
 use std::fmt::Display;
@@ -94,7 +94,7 @@ pub fn write_probing_request(out: &mut Vec<u8>, url: &PeerUrl) {
         .end();
 }
 
-/// Adds the headers of "Request headers" in `docs/transport/protocol.md`, sorted as Go sorts them.
+/// Adds the headers of "Request headers" in [the protocol](crate::manual::protocol), sorted as Go sorts them.
 fn finish(head: HeadWriter<'_>, own: &Identity, to: Option<MemberId>) {
     head.header(name::X_ETCD_CLUSTER_ID, own.cluster)
         .header(name::X_MIN_CLUSTER_VERSION, &own.versions.min_cluster)
@@ -122,7 +122,7 @@ mod tests {
         String::from_utf8(out).expect("ASCII")
     }
 
-    /// "Requests byte for byte" in `docs/transport/protocol.md`; `TestStreamReaderDialRequest`.
+    /// "Requests byte for byte" in [the protocol](crate::manual::protocol); `TestStreamReaderDialRequest`.
     #[test]
     fn a_stream_request_is_the_same_as_from_go() {
         assert_eq!(
@@ -158,7 +158,7 @@ mod tests {
         }
     }
 
-    /// "Requests byte for byte" in `docs/transport/protocol.md`; `TestPipelinePost`.
+    /// "Requests byte for byte" in [the protocol](crate::manual::protocol); `TestPipelinePost`.
     #[test]
     fn a_pipeline_request_is_the_same_as_from_go() {
         assert_eq!(

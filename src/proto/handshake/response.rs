@@ -1,4 +1,4 @@
-//! Writes the server's responses. See `docs/transport/protocol.md`, "Error responses" and "Response headers".
+//! Writes the server's responses. See [the protocol](crate::manual::protocol), "Error responses" and "Response headers".
 
 use crate::proto::http::head::{HeadWriter, name};
 use crate::proto::link::LINK_OPTION;
@@ -113,7 +113,7 @@ mod tests {
         written(|out| write_refused(out, &refused, &own(), NOW))
     }
 
-    /// "Stream handshake: the server's checks" in `docs/transport/protocol.md`.
+    /// "Stream handshake: the server's checks" in [the protocol](crate::manual::protocol).
     #[test]
     fn the_response_to_a_stream_is_the_same_as_from_go() {
         assert_eq!(

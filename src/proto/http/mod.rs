@@ -1,4 +1,4 @@
-//! HTTP/1.x as far as peers use it: heads, and body framing in place. See `docs/transport/protocol.md`, "HTTP".
+//! HTTP/1.x as far as peers use it: heads, and body framing in place. See [the protocol](crate::manual::protocol), "HTTP".
 //!
 //! ```text
 //!   bytes ──HeadSearch──▶ one whole head ──▶ RequestHead / ResponseHead ──▶ Framing

@@ -1,4 +1,4 @@
-//! Decides which connection two raftring members use for both directions. See `docs/transport/link.md`.
+//! Decides which connection two raftring members use for both directions. See [the link protocol](crate::manual::link).
 //!
 //! ```text
 //!                       both dial
@@ -9,6 +9,8 @@
 #[cfg_attr(not(feature = "io"), allow(dead_code, reason = "only the transport grants credits"))]
 pub(crate) mod credit;
 mod fallback;
+#[cfg(feature = "io")]
+pub(crate) mod processes;
 
 pub use fallback::{Fallback, NoLinkReason};
 
@@ -58,6 +60,12 @@ impl Negotiation {
     /// Tells the peer that the local member takes the bytes of an engine.
     pub const fn announce_engine(&mut self) {
         self.features |= ENGINE | CREDITS;
+    }
+
+    /// Says whether the next hellos offer to decompress.
+    #[cfg(feature = "io")]
+    pub(crate) const fn offer_compression(&mut self, has_memory: bool) {
+        self.features = if has_memory { self.features | DECOMPRESSES } else { self.features & !DECOMPRESSES };
     }
 
     /// The hello of a client whose offer was confirmed; `None` if a link is up already.

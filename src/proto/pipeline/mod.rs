@@ -1,4 +1,4 @@
-//! The pipeline: one message per `POST /raft`. See `docs/transport/protocol.md`, "Pipeline".
+//! The pipeline: one message per `POST /raft`. See [the protocol](crate::manual::protocol), "Pipeline".
 //!
 //! ```text
 //!   queue ── up to 4 at a time ──▶ write_post ──▶ connection ──▶ response ──▶ judge_post
@@ -173,7 +173,7 @@ mod tests {
         judge_post(&answer(status, Some("1a2b")), body, &own())
     }
 
-    /// `TestPipelinePostBad`, and the table of "Pipeline: responses" in `docs/transport/protocol.md`.
+    /// `TestPipelinePostBad`, and the table of "Pipeline: responses" in [the protocol](crate::manual::protocol).
     #[test]
     fn only_204_is_a_success() {
         for status in 200..=599 {

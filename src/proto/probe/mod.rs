@@ -1,4 +1,4 @@
-//! Probing: checks whether a member responds, and measures its round trip and clock difference. See `docs/transport/protocol.md`,
+//! Probing: checks whether a member responds, and measures its round trip and clock difference. See [the protocol](crate::manual::protocol),
 //! "Probing".
 //!
 //! ```text

@@ -1,5 +1,5 @@
 //! One prober of one peer: schedules probes and evaluates the responses, which are written and parsed here, too. See
-//! `docs/transport/protocol.md`, "Probing".
+//! [the protocol](crate::manual::protocol), "Probing".
 
 use std::time::{Duration, Instant};
 
@@ -34,6 +34,8 @@ pub struct Prober {
     /// Number of failures; modulo the number of URLs it selects the next URL.
     url: usize,
     stats: ProbeStats,
+    /// The clocks differ by at least this, wherever the last probe has spent its time.
+    apart_min_ns: i128,
 }
 
 /// Results of one prober.
@@ -88,6 +90,7 @@ impl Prober {
             look_at: now + LOOK_SOON,
             url: 0,
             stats: ProbeStats::default(),
+            apart_min_ns: 0,
         }
     }
 
@@ -116,7 +119,9 @@ impl Prober {
         stats.round_trip =
             if stats.round_trip.is_zero() { round_trip } else { (stats.round_trip * 7 + round_trip) / 8 };
         let one_way_ns = stats.round_trip.as_nanos() as i128 / 2;
-        let difference = wall.unix_ns - theirs.unix_ns - one_way_ns;
+        let ahead_ns = wall.unix_ns - theirs.unix_ns;
+        self.apart_min_ns = (ahead_ns - round_trip.as_nanos() as i128).max(-ahead_ns);
+        let difference = ahead_ns - one_way_ns;
         stats.clock_difference_ns = difference.clamp(i64::MIN.into(), i64::MAX.into()) as i64;
         stats.healthy.replace(true) != Some(true)
     }
@@ -150,10 +155,9 @@ impl Prober {
         let stats = &self.stats;
         let healthy = stats.healthy?;
         self.look_at = now + if healthy { LOOK_LATER } else { LOOK_SOON };
-        let apart = Duration::from_nanos(stats.clock_difference_ns.unsigned_abs());
         let warning = if !healthy {
             Some(Warning::Unhealthy { error: stats.last_error.clone().unwrap_or_default() })
-        } else if apart > CLOCK_DIFFERENCE_MAX {
+        } else if self.apart_min_ns > CLOCK_DIFFERENCE_MAX.as_nanos() as i128 {
             Some(Warning::ClockDifference { clock_difference_ns: stats.clock_difference_ns })
         } else {
             None
@@ -261,6 +265,15 @@ mod tests {
         fn look(&mut self, ms: u64) -> Option<Look> {
             let at = self.at(ms);
             self.prober.look(at)
+        }
+    }
+
+    #[test]
+    fn a_probe_that_waits_in_one_direction_proves_no_clock_difference() {
+        for (behind, warns) in [(1_500, false), (-1_500, false), (2_600, true), (-2_600, true)] {
+            let mut bench = Bench::new();
+            bench.succeed(4_000, 3_000, behind);
+            assert_eq!(bench.look(7_000).expect("it is due").warning.is_some(), warns, "{behind}");
         }
     }
 

@@ -1,5 +1,5 @@
 //! Identifies a snapshot, so that an interrupted transfer can be resumed. Both ends must be raftring; etcd ignores the
-//! headers and does not have the path. See `docs/transport/protocol.md`, "Extensions between raftring members".
+//! headers and does not have the path. See [the protocol](crate::manual::protocol), "Extensions between raftring members".
 //!
 //! ```text
 //!   sender                                                        receiver

@@ -1,4 +1,4 @@
-//! Snapshots: both sides of `POST /raft/snapshot`. See `docs/transport/protocol.md`, "Snapshots".
+//! Snapshots: both sides of `POST /raft/snapshot`. See [the protocol](crate::manual::protocol), "Snapshots".
 //!
 //! ```text
 //!   | head | 8: length n | n: MsgSnap | database, until the body ends |       in chunks

@@ -1,11 +1,11 @@
-//! The receiving side: reads the message, then the database in pieces. See `docs/transport/protocol.md`, "Snapshots: the
+//! The receiving side: reads the message, then the database in pieces. See [the protocol](crate::manual::protocol), "Snapshots: the
 //! receiver".
 
 use bytes::Bytes;
 
 use super::compressed::MARK;
 use super::{ENVELOPE_BYTES_MAX, PIECE_BYTES_MIN};
-use crate::buf::POSTED;
+use crate::buf::{NoRoom, POSTED, Share};
 use crate::proto::codec::link::{COMPRESSED, HEAD_BYTES, OPAQUE, parse_head};
 use crate::proto::codec::{FrameLimits, decode_bare_message};
 use crate::proto::compression::{self, BODY_BYTES_MAX, Decompressor, Unreadable};
@@ -24,7 +24,7 @@ pub struct SnapshotReceiver {
     /// How much of the database may still arrive.
     bytes_left: u64,
     /// `Some` if the snapshot is [compressed](super::compressed).
-    decompressor: Option<Box<Decompressor>>,
+    decompressor: Option<(Box<Decompressor>, Share)>,
 }
 
 #[derive(Debug)]
@@ -69,7 +69,10 @@ impl SnapshotReceiver {
         let mut length = self.body.payload().first_chunk::<LENGTH_BYTES>().copied();
         if let Some([first @ MARK, ..]) = length.as_mut().filter(|_| compression::IS_BUILT) {
             *first = 0;
-            self.decompressor.get_or_insert_with(|| Box::new(Decompressor::new(&POSTED)));
+            if self.decompressor.is_none() {
+                let history = compression::reserve_history(&POSTED).map_err(|NoRoom| Refusal::Busy)?;
+                self.decompressor = Some((Box::default(), history));
+            }
         }
         let length = length.map(u64::from_be_bytes);
         if length.is_some_and(|length| length > ENVELOPE_BYTES_MAX as u64) {
@@ -120,7 +123,7 @@ impl SnapshotReceiver {
         let body = self.body.take(HEAD_BYTES + size).slice(HEAD_BYTES..);
         let piece = match (kind, &mut self.decompressor) {
             (OPAQUE, _) => body,
-            (COMPRESSED, Some(decompressor)) => {
+            (COMPRESSED, Some((decompressor, _))) => {
                 decompressor.decompress(&body).map_err(|error| match error {
                     Unreadable::Invalid => invalid(),
                     Unreadable::NoRoom => Refusal::Busy,
@@ -259,7 +262,7 @@ mod tests {
         assert!(got.database.len() < 3_000_000);
     }
 
-    /// "Snapshots: the receiver" in `docs/transport/protocol.md`, with Go's texts.
+    /// "Snapshots: the receiver" in [the protocol](crate::manual::protocol), with Go's texts.
     #[test]
     fn an_incomplete_or_invalid_message_gets_gos_error() {
         let prefix = "400 failed to decode raft message";
@@ -283,7 +286,7 @@ mod tests {
         assert!(refused(Framing::Chunked, b"zz\r\n").starts_with(prefix));
     }
 
-    /// "Input that etcd does not survive" in `docs/transport/protocol.md`.
+    /// "Input that etcd does not survive" in [the protocol](crate::manual::protocol).
     #[test]
     fn a_message_without_a_snapshot_is_accepted_here() {
         let bare = Message { snapshot: None, ..message() };

@@ -91,7 +91,7 @@ pub enum SnapshotAnswer {
     /// and only to a resumed transfer.
     NoSuchPart,
     /// 403 of our cluster: the local member was permanently removed. etcd never responds so here ("403 in etcd" in
-    /// `docs/transport/protocol.md`).
+    /// [the protocol](crate::manual::protocol)).
     MemberRemoved,
     /// Any other response, also 200; escaped for logs.
     Refused(String),

@@ -1,5 +1,5 @@
 //! etcd's `v2stats`: latencies of a leader's appends, and rates of a server's sent and received appends. See
-//! `docs/transport/protocol.md`, "The sending end", "Pipeline: responses", "Transport" and "Metrics".
+//! [the protocol](crate::manual::protocol), "The sending end", "Pipeline: responses", "Transport" and "Metrics".
 
 mod follower;
 mod server;

@@ -1,5 +1,5 @@
 //! Received messages that wait because the application has not accepted them. They are offered again in
-//! order, ahead of newer messages, and are bounded: "Backpressure" in `docs/transport/limits.md`.
+//! order, ahead of newer messages, and are bounded: "Backpressure" in [the limits](crate::manual::limits).
 
 use std::time::Instant;
 

@@ -2,7 +2,7 @@
 //!
 //! If both ends are raftring and have agreed on it, the reader echoes each link heartbeat with one byte
 //! against the direction of the stream: the number of heartbeats on the connection, modulo 256. See
-//! `docs/transport/protocol.md`, "Extensions between raftring members".
+//! [the protocol](crate::manual::protocol), "Extensions between raftring members".
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};

@@ -1,5 +1,5 @@
 //! The two streams of a peer as state machines: bytes, messages and `now` go in; buffers to write, messages and deadlines
-//! come out. This is rafthttp's `stream.go` without its sockets; see `docs/transport/protocol.md`, "Streams in operation".
+//! come out. This is rafthttp's `stream.go` without its sockets; see [the protocol](crate::manual::protocol), "Streams in operation".
 //!
 //! ```text
 //!                 attach                       write error, stall,

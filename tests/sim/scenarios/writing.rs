@@ -172,10 +172,13 @@ pub(super) fn each_mode_of_writing_ends_with_its_cause() {
         assert_eq!(ring_writes(), before, "the bulk stays on the ring");
     };
     for cause in [gathering, busy_thread, preemptions, backlog] {
-        let world = connected(Plan { wake_delay: us(100), ..Plan::default() });
-        cause(&world);
-        send_paced(&world, APPEND, 1_000, 10, us(30));
-        assert_eq!(send_paced(&world, APPEND, 200, 10, us(30)), 200);
-        settle(&world);
+        let run = std::thread::spawn(move || {
+            let world = connected(Plan { wake_delay: us(100), ..Plan::default() });
+            cause(&world);
+            send_paced(&world, APPEND, 1_000, 10, us(30));
+            assert_eq!(send_paced(&world, APPEND, 200, 10, us(30)), 200);
+            settle(&world);
+        });
+        run.join().expect("each message has its own write again");
     }
 }

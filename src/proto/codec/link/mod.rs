@@ -1,4 +1,4 @@
-//! The frames of a link between two raftring members. See `docs/transport/link.md`.
+//! The frames of a link between two raftring members. See [the link protocol](crate::manual::link).
 //!
 //! ```text
 //!   0       4      5       6      8

@@ -1,4 +1,4 @@
-//! Frames written by hand from `docs/transport/link.md`.
+//! Frames written by hand from [the link protocol](crate::manual::link).
 
 use bytes::Bytes;
 

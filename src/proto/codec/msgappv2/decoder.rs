@@ -16,7 +16,7 @@ use crate::raftpb::{Entry, Message};
 const HEADER_BYTES: usize = 1 + LENGTH_BYTES;
 
 /// Decodes frames, as `msgAppV2Decoder.decode` does for valid input. For input that makes etcd panic it returns an error
-/// ("Input that etcd does not survive" in `docs/transport/protocol.md`).
+/// ("Input that etcd does not survive" in [the protocol](crate::manual::protocol)).
 ///
 /// Units: `00`; the header of `01`; each entry with its length; the commit; the whole of `02`.
 #[derive(Clone, Debug)]

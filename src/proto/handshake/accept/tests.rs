@@ -56,7 +56,7 @@ fn both_streams_are_attached_to_the_clients_writer() {
     }
 }
 
-/// "Stream handshake: the server's checks" in `docs/transport/protocol.md`, `TestServeRaftStreamPrefixBad`.
+/// "Stream handshake: the server's checks" in [the protocol](crate::manual::protocol), `TestServeRaftStreamPrefixBad`.
 #[test]
 fn streams_accept_only_get() {
     for method in ["HEAD", "PUT", "POST", "DELETE", "OPTIONS"] {
@@ -65,7 +65,7 @@ fn streams_accept_only_get() {
     }
 }
 
-/// "Version check" in `docs/transport/protocol.md`.
+/// "Version check" in [the protocol](crate::manual::protocol).
 #[test]
 fn versions_are_checked_before_the_cluster() {
     let with = |headers: &str| refusal("GET /raft/stream/message/1", headers);
@@ -137,7 +137,7 @@ fn an_unknown_member_on_a_stream_is_announced_and_rejected() {
     assert_eq!(with(5, "http://10.0.0.5:2380/,x"), None, "etcd panics here");
 }
 
-/// "Pipeline: the server's checks" in `docs/transport/protocol.md`, `TestServeRaftPrefix`.
+/// "Pipeline: the server's checks" in [the protocol](crate::manual::protocol), `TestServeRaftPrefix`.
 #[test]
 fn a_post_announces_its_sender() {
     for method in ["GET", "PUT", "DELETE"] {

@@ -6,7 +6,7 @@ use super::{HeadError, name};
 use crate::proto::link::LINK_OPTION;
 use crate::proto::stream::CONNECTION_OPTION;
 
-/// The headers that members exchange ("Request headers" and "Response headers" in `docs/transport/protocol.md`), as received.
+/// The headers that members exchange ("Request headers" and "Response headers" in [the protocol](crate::manual::protocol)), as received.
 ///
 /// Ids and versions remain texts: `cluster_id` and `raft_to` are compared as strings, and a missing value
 /// must be distinguished from an invalid one.

@@ -1,4 +1,4 @@
-//! Heads: the lines before a body. See `docs/transport/protocol.md`, "HTTP" and "Common headers and checks".
+//! Heads: the lines before a body. See [the protocol](crate::manual::protocol), "HTTP" and "Common headers and checks".
 
 mod fields;
 pub mod name;

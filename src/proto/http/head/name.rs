@@ -1,4 +1,4 @@
-//! Header names as Go writes them ("Spelling of headers" in `docs/transport/protocol.md`); lookup is case-insensitive.
+//! Header names as Go writes them ("Spelling of headers" in [the protocol](crate::manual::protocol)); lookup is case-insensitive.
 
 #![allow(missing_docs, reason = "each is its own value")]
 

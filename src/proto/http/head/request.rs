@@ -148,7 +148,7 @@ mod tests {
         parse(&format!("POST /raft HTTP/1.1\r\nHost: a\r\n{headers}\r\n\r\n")).map(|head| head.framing)
     }
 
-    /// "Requests byte for byte" in `docs/transport/protocol.md`.
+    /// "Requests byte for byte" in [the protocol](crate::manual::protocol).
     #[test]
     fn the_request_of_a_go_member_is_parsed() {
         let head = parse(

@@ -13,7 +13,7 @@ pub struct ResponseHead<'a> {
     pub version_minor: u8,
     /// The headers of the protocol.
     pub headers: PeerHeaders<'a>,
-    /// The body that follows: any of the three framings of "Versions and body framing" in `docs/transport/protocol.md`, or none.
+    /// The body that follows: any of the three framings of "Versions and body framing" in [the protocol](crate::manual::protocol), or none.
     pub framing: Framing,
     /// True if the connection can be reused after the body was read completely.
     pub keep_alive: bool,
@@ -117,7 +117,7 @@ mod tests {
         parse(&format!("{line}\r\nDate: x\r\n{headers}\r\n")).map(|head| (head.framing, head.keep_alive))
     }
 
-    /// "Stream handshake: the server's checks" in `docs/transport/protocol.md`.
+    /// "Stream handshake: the server's checks" in [the protocol](crate::manual::protocol).
     #[test]
     fn the_response_of_a_go_member_is_parsed() {
         let head = parse(
@@ -130,7 +130,7 @@ mod tests {
         assert_eq!(head.headers.server_version, Some("3.4.23"));
     }
 
-    /// "Versions and body framing" in `docs/transport/protocol.md`.
+    /// "Versions and body framing" in [the protocol](crate::manual::protocol).
     #[test]
     fn a_body_is_chunked_or_has_a_length_or_ends_with_the_connection() {
         let ok = "HTTP/1.1 200 OK";

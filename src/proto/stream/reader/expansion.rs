@@ -6,7 +6,7 @@ use std::time::Instant;
 use bytes::{Buf, Bytes};
 
 use super::{ReadError, Step, StreamReader, StreamReaderConfig};
-use crate::buf::{Pool, STREAMED};
+use crate::buf::Pool;
 use crate::proto::codec::link::COMPRESSED;
 use crate::proto::codec::{Batch, DecodeError};
 use crate::proto::compression::{Decompressor, Unreadable};
@@ -25,14 +25,14 @@ pub(super) struct Expansion {
     decompressor: Decompressor,
     /// Made for the first piece.
     reader: Option<StreamReader>,
-    /// What that reader has not got of the current piece. `None` before the piece is decompressed.
+    /// The decompressed bytes that are not yet decoded. `None` before the piece is decompressed.
     piece: Option<Bytes>,
     bytes_in_turn: usize,
 }
 
 impl Expansion {
     pub(super) fn new(config: &StreamReaderConfig, pool: Pool) -> Self {
-        let decompressor = Decompressor::new(&STREAMED);
+        let decompressor = Decompressor::default();
         Self { config: config.clone(), pool, decompressor, reader: None, piece: None, bytes_in_turn: 0 }
     }
 
@@ -64,6 +64,12 @@ impl Expansion {
 }
 
 impl StreamReader {
+    /// Makes a compressed frame an error, because the hello has not offered to decompress.
+    #[cfg(feature = "io")]
+    pub(crate) fn refuse_compressed(&mut self) {
+        self.expansion = None;
+    }
+
     /// Decodes the current compressed frame, until it ends or has brought a message.
     #[inline(never)]
     pub(super) fn decode_compressed(&mut self, now: Instant, out: &mut Batch) -> Result<(), ReadError> {

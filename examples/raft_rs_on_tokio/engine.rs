@@ -1,0 +1,190 @@
+//! The loop of one raft-rs member. Its messages travel as encoded bytes, so any fork of raft-rs will do.
+
+use std::time::Duration;
+
+use protobuf::Message as _;
+use raft::prelude::{
+    ConfChange, ConfChangeType, Entry, EntryType, Message, MessageType, RawNode, SnapshotStatus,
+};
+use raftring::{Input, Peers, Priority, Responder, TokioInputs};
+use tokio::sync::oneshot;
+
+use crate::Outcome;
+use crate::store::{State, Store};
+
+/// What clients ask of a member. A proposal can be lost, so they repeat it until they read its effect.
+pub(crate) enum Command {
+    Insert(String),
+    Remove(u64),
+    Read(oneshot::Sender<State>),
+}
+
+pub(crate) struct Engine {
+    pub(crate) node: RawNode<Store>,
+    pub(crate) peers: Peers,
+}
+
+impl Engine {
+    /// Runs until the transport is stopped, and returns what a durable member would have on its disk.
+    pub(crate) async fn run(mut self, mut inputs: TokioInputs<Command>) -> Outcome<Store> {
+        let mut ticks = tokio::time::interval(Duration::from_millis(50));
+        let mut batch = Vec::new();
+        loop {
+            tokio::select! {
+                _ = ticks.tick() => {
+                    self.node.tick();
+                }
+                count = inputs.recv_many(&mut batch, 256) => if count == 0 {
+                    return Ok(std::mem::take(self.node.mut_store()));
+                },
+            }
+            for input in batch.drain(..) {
+                if let Err(error) = self.handle(input) {
+                    eprintln!("member {} ignores an input: {error}", self.peers.id());
+                }
+            }
+            while self.node.has_ready() {
+                self.handle_ready()?;
+            }
+        }
+    }
+
+    fn handle(&mut self, input: Input<Command>) -> Outcome {
+        match input {
+            Input::Message { bytes, .. } => {
+                let mut message = Message::default();
+                message.merge_from_bytes(&bytes)?;
+                self.node.step(message)?;
+            }
+            Input::Loss { peer, priority } => self.report_loss(peer.into(), priority),
+            Input::Question { body, responder, .. } => self.answer(&body, responder)?,
+            // This may be a leader that has joined while this member was away.
+            Input::Unknown { member, urls } => self.peers.add_peer(member, urls)?,
+            Input::Unreachable { peer, reason } => {
+                eprintln!("member {} misses {peer}: {reason}", self.peers.id())
+            }
+            Input::Removed { .. } => _ = self.peers.stop(),
+            Input::Local(Command::Insert(word)) => self.node.propose(Vec::new(), word.into())?,
+            Input::Local(Command::Remove(id)) => self.propose_change(ConfChangeType::RemoveNode, id, "")?,
+            Input::Local(Command::Read(client)) => _ = client.send(self.node.store().state.clone()),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// A member wants to join, or has moved. It asks until its URL is committed.
+    fn answer(&mut self, question: &[u8], responder: Responder) -> Outcome {
+        let (id, url): (u64, &str) = postcard::from_bytes(question)?;
+        let state = &self.node.store().state;
+        if state.urls.get(&id).is_some_and(|known| known == url) {
+            responder.respond(postcard::to_stdvec(&state.urls)?);
+        } else if !state.removed.contains(&id) {
+            // The call checks the ID and the URL, and a member that has moved may be needed for the commit.
+            self.peers.add_peer(id, [url])?;
+            self.propose_change(ConfChangeType::AddNode, id, url)?;
+        }
+        Ok(())
+    }
+
+    fn propose_change(&mut self, kind: ConfChangeType, node_id: u64, url: &str) -> Outcome {
+        let mut change = ConfChange { node_id, ..ConfChange::default() };
+        change.set_change_type(kind);
+        Ok(self.node.propose_conf_change(url.into(), change)?)
+    }
+
+    fn send(&mut self, messages: Vec<Message>) -> Outcome {
+        for message in messages {
+            let kind = message.get_msg_type();
+            let priority = match kind {
+                MessageType::MsgAppend | MessageType::MsgPropose | MessageType::MsgSnapshot => Priority::Bulk,
+                _ => Priority::Urgent,
+            };
+            match self.peers.try_send(message.to, priority, message.write_to_bytes()?) {
+                // Raft's next probe follows the snapshot on its link, and finds out whether that has arrived.
+                Ok(()) if kind == MessageType::MsgSnapshot => {
+                    self.node.report_snapshot(message.to, SnapshotStatus::Finish)
+                }
+                Ok(()) => {}
+                Err(_) => self.report_loss(message.to, priority),
+            }
+        }
+        Ok(())
+    }
+
+    fn report_loss(&mut self, peer: u64, priority: Priority) {
+        self.node.report_unreachable(peer);
+        if priority == Priority::Bulk {
+            self.node.report_snapshot(peer, SnapshotStatus::Failure);
+        }
+    }
+
+    fn handle_ready(&mut self) -> Outcome {
+        let mut ready = self.node.ready();
+        self.send(ready.take_messages())?;
+        // A durable member calls `self.peers.flush()` here, so that the followers write while it does.
+        let log = self.node.store().log.clone();
+        if !ready.snapshot().is_empty() {
+            let store = self.node.mut_store();
+            store.state = postcard::from_bytes(&ready.snapshot().data)?;
+            store.applied = ready.snapshot().get_metadata().index;
+            log.wl().apply_snapshot(ready.snapshot().clone())?;
+            self.update_peers()?;
+        }
+        log.wl().append(ready.entries())?;
+        if let Some(hard_state) = ready.hs() {
+            log.wl().set_hardstate(hard_state.clone());
+        }
+        self.send(ready.take_persisted_messages())?;
+        self.apply(ready.take_committed_entries())?;
+        let mut rest = self.node.advance(ready);
+        if let Some(commit) = rest.commit_index() {
+            log.wl().mut_hard_state().commit = commit;
+        }
+        self.send(rest.take_messages())?;
+        self.apply(rest.take_committed_entries())?;
+        self.node.advance_apply();
+        Ok(())
+    }
+
+    fn apply(&mut self, entries: Vec<Entry>) -> Outcome {
+        for entry in entries {
+            if entry.get_entry_type() == EntryType::EntryConfChange {
+                self.apply_change(&entry)?;
+            } else if !entry.data.is_empty() {
+                self.node.mut_store().state.words.insert(String::from_utf8_lossy(&entry.data).into());
+            }
+            self.node.mut_store().applied = entry.index;
+        }
+        Ok(())
+    }
+
+    fn apply_change(&mut self, entry: &Entry) -> Outcome {
+        let mut change = ConfChange::default();
+        change.merge_from_bytes(&entry.data)?;
+        let voters = self.node.apply_conf_change(&change)?;
+        let Store { log, state, .. } = self.node.mut_store();
+        log.wl().set_conf_state(voters);
+        if change.get_change_type() == ConfChangeType::RemoveNode {
+            state.urls.remove(&change.node_id);
+            state.removed.insert(change.node_id);
+        } else {
+            state.urls.insert(change.node_id, String::from_utf8_lossy(&entry.context).into());
+        }
+        self.update_peers()
+    }
+
+    /// Both calls can be repeated, so the transport is simply told the whole membership.
+    pub(crate) fn update_peers(&self) -> Outcome {
+        let state = &self.node.store().state;
+        for (id, url) in state.urls.iter().filter(|(id, _)| **id != self.node.raft.id) {
+            match self.peers.add_peer(*id, [url]) {
+                Ok(()) | Err(raftring::errors::PeerError::Stopped) => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+        for id in &state.removed {
+            self.peers.remove_peer(*id);
+        }
+        Ok(())
+    }
+}
