@@ -4,9 +4,9 @@
 #   tests/run.sh           what every change must pass: the format, and the short tests of the published crates
 #   tests/run.sh STEP...   only these steps, such as `transport`, `member` or `lints`: the functions `step_*` in tests/steps/
 #   tests/run.sh --long    what CI runs after the short tests: lints, doctests, long tests, simulators, loom models, real faults, the
-#                          rolling upgrade from the latest release, and the packages that are not published
-#   tests/run.sh --all     both, with more seeds and cases, and what a usual change cannot break: other compilers, features and
-#                          releases, the packages as users get them, and the recipes for deployment
+#                          rolling upgrade from the latest release, rustdoc, and the oldest Rust
+#   tests/run.sh --all     both, with more seeds and cases, and what a usual change cannot break: the benchmarks and servers, other
+#                          features and releases, the packages as users get them, and the recipes for deployment
 #   tests/run.sh --all STEP...
 #                          only these steps, with all their seeds and cases
 #
@@ -28,20 +28,32 @@ short_steps() {
     finish_background
 }
 
+# These three steps are `--long`, and the jobs of the workflow.
+step_checks() {
+    need protoc protobuf-compiler
+    run scripts dependencies lints features rustdoc rust_version
+}
+
+step_simulators() {
+    run models instructions perf_script member_simulator
+}
+
+step_processes() {
+    build_long_tests
+    run build_release doctests faults examples long_tests beside_etcd variants
+}
+
 long_steps() {
     # A step in the background that installed it could meet the lock of another installation.
-    need protoc protobuf-compiler
-    # These steps get the CPU time that the builds and the tests with real processes leave. Only the last takes cargo's lock.
-    in_background 19 scripts dependencies models instructions member_simulator
-    build_long_tests
-    build_unpublished
-    run build_release lints doctests
-    run faults examples long_tests unpublished benchmarks variants
+    need valgrind valgrind
+    # This step gets the CPU time that the builds and the tests with real processes leave.
+    in_background 19 simulators
+    run processes checks
     finish_background
 }
 
 release_steps() {
-    run rustdoc features fuzz_targets rust_version musl go other_features packages dependents latest_openraft lowest_versions signatures
+    run unpublished benchmarks fuzz_targets musl go other_features packages dependents latest_openraft lowest_versions signatures
     run simulations exhaustive heavy_tests etcd old_upgrades deployment supervisors redis_clients
 }
 

@@ -42,7 +42,10 @@ impl Member {
             None => (None, Store::of_first_member(id, url.clone())?),
         };
         let settings = raft::Config { applied: store.applied, pre_vote: true, ..raft::Config::new(id) };
-        let node = raft::RawNode::new(&settings, store, &slog::Logger::root(slog::Discard, slog::o!()))?;
+        let mut node = raft::RawNode::new(&settings, store, &slog::Logger::root(slog::Discard, slog::o!()))?;
+        if seed.is_none() {
+            node.campaign()?;
+        }
         let engine = Engine { node, peers: peers.clone() };
         engine.update_peers()?;
         let member = Self { url, peers, commands: inputs.sender(), task: tokio::spawn(engine.run(inputs)) };

@@ -91,8 +91,23 @@ impl<T> Intake<T> {
     }
 
     #[inline]
-    pub(crate) fn has_ready(&self) -> bool {
+    pub(crate) fn has_ready(&mut self) -> bool {
+        if matches!(self.ready[Class::Urgent as usize].front(), Some(Input::Unknown { .. })) {
+            self.discard_outdated();
+        }
         self.ready.iter().any(|list| !list.is_empty()) || self.has_stopped
+    }
+
+    /// A member may have been added or removed since its dial. An engine that admits each unknown member would undo that.
+    #[cold]
+    fn discard_outdated(&mut self) {
+        let transport = &self.peers.transport().shared;
+        let urgent = &mut self.ready[Class::Urgent as usize];
+        while let Some(&Input::Unknown { member, .. }) = urgent.front()
+            && (transport.is_id_removed(member) || transport.peer(member).is_some())
+        {
+            urgent.pop_front();
+        }
     }
 
     /// Takes from one class until that is empty, or until the next look.

@@ -243,7 +243,9 @@ impl<T: Send + 'static> Engine for Mail<T> {
     fn report_unknown(&self, member: MemberId, urls: &[String]) {
         let _ = self.post((), |state, ()| {
             let queue = state.queue(Class::Urgent);
-            if queue.counts.unknown < UNKNOWN_MAX {
+            let is_same =
+                |input: &Input<T>| matches!(input, Input::Unknown { member: other, .. } if *other == member);
+            if queue.counts.unknown < UNKNOWN_MAX && !queue.inputs.iter().any(is_same) {
                 queue.counts.unknown += 1;
                 queue.inputs.push_back(Input::Unknown { member, urls: urls.to_vec() });
             }

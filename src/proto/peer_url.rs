@@ -88,7 +88,8 @@ impl PeerUrl {
         if text.len() > PEER_URL_BYTES_MAX {
             return Err(PeerUrlError::TooLong);
         }
-        let error = |kind: fn(String) -> PeerUrlError| kind(text.escape_debug().to_string());
+        let error =
+            |kind: fn(String) -> PeerUrlError| kind(without_password(text).escape_debug().to_string());
         let parts = text.split_once("://").and_then(|(scheme, rest)| Some((Scheme::parse(scheme)?, rest)));
         let (scheme, rest) = parts.ok_or_else(|| error(PeerUrlError::Scheme))?;
         if !scheme.is_unix() && rest.contains(['/', '?', '#']) {
@@ -130,6 +131,13 @@ impl PeerUrl {
     pub const fn dialable(&self) -> Result<(), NotDialable> {
         if self.scheme.is_secure() { Err(NotDialable::Tls) } else { Ok(()) }
     }
+}
+
+/// An error may be logged, so it leaves out what precedes an `@`.
+fn without_password(url: &str) -> String {
+    let Some((front, host)) = url.rsplit_once('@') else { return url.to_owned() };
+    let scheme = front.find("://").map_or("", |end| &front[..end + 3]);
+    format!("{scheme}***@{host}")
 }
 
 impl PeerUrls {

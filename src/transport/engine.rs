@@ -31,7 +31,7 @@ impl Transport {
     /// Sends one message to the [`Engine`] of a peer, from any thread, and never blocks. Messages of one priority to one peer keep
     /// their order. The [delivery contract](crate::manual::guide#delivery-contract) says which can be lost.
     ///
-    /// Messages are not kept for a peer that is not connected. To wait for it, call [`Transport::until_linked`] with
+    /// Messages wait for a connection only in the first second after `add_peer`. To wait longer, call [`Transport::until_linked`] with
     /// `priority.into()`.
     ///
     /// # Errors

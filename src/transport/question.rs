@@ -37,7 +37,7 @@ pub enum AskError {
     System(String),
 }
 
-/// Asks the member at this peer URL a question, which its engine gets as [`Input::Question`](crate::Input::Question).
+/// Asks the member at this peer URL or `host:port` a question, which its engine gets as [`Input::Question`](crate::Input::Question).
 ///
 /// The caller needs no transport and no IDs, so the answer can tell it those. Any async runtime will do.
 ///
@@ -76,7 +76,10 @@ pub fn blocking_ask(seed: &str, question: impl Into<Bytes>, options: &GetOptions
     let mut settings = CoresConfig::unpinned(1);
     settings.spin = Spin::Never;
     let cores = Cores::start(&settings).map_err(|error| AskError::System(error.to_string()))?;
-    let reply = post(&cores, options, seed, QUESTION_PATH, &question)?;
+    let seed = seed.trim().trim_end_matches('/');
+    let scheme = if options.tls.is_some() { "https" } else { "http" };
+    let url = if seed.contains("://") { seed.to_owned() } else { format!("{scheme}://{seed}") };
+    let reply = post(&cores, options, &url, QUESTION_PATH, &question)?;
     match reply.status {
         200 => Ok(reply.body.into()),
         500 => Err(AskError::Declined),

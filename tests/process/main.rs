@@ -8,6 +8,8 @@ mod counting;
 
 mod allocations;
 mod cpus;
+#[cfg(feature = "zstd")]
+mod histories;
 mod queues;
 mod scale;
 mod shared_cpu;

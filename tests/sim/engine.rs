@@ -144,6 +144,12 @@ impl Engine {
                 note("inputs of room", (pair_to(peer), priority));
                 ledger(|ledger| ledger.awaited.remove(&(pair_to(peer), priority, Awaited::Room)));
             }
+            Input::Unreachable { peer, reason } => {
+                note("inputs of unreachable peers", (pair_to(peer), reason))
+            }
+            Input::Restarted { .. } | Input::Removed { .. } | Input::DuplicateId { .. } => {
+                panic!("no process of this world has restarted, or was shut out")
+            }
             Input::Local(job) => {
                 if let Some(world) = world.filter(|_| !self.peers.transport().is_stopped()) {
                     job(world);

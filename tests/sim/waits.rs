@@ -71,7 +71,9 @@ impl<T: Send + 'static> Waits<T> {
             }
             On::Task { inputs, call, .. } => {
                 let inputs = Rc::clone(inputs);
-                let receive = || Box::pin(async move { inputs.borrow_mut().receive().await }) as _;
+                let receive = || {
+                    Box::pin(async move { inputs.borrow_mut().recv().await.unwrap_or(Input::Stopped) }) as _
+                };
                 let polled = call.get_or_insert_with(receive).as_mut().poll(&mut Context::from_waker(&waker));
                 call.take_if(|_| polled.is_ready());
                 polled

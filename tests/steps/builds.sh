@@ -17,15 +17,15 @@ check() {
 }
 
 # What docs.rs shows, with raft-rs's default codec.
-documented_features=disk,prometheus,tls-ring,tracing,zstd,raftring-member/serde
+documented_features=raftring/tokio,disk,prometheus,tls-ring,tracing,zstd,raftring-member/serde
 checked_features=$documented_features,test-support,simulator,raftring-member-load/spread
 
 step_lints() {
     local packages=("${everything[@]}" --features "$checked_features")
     if [[ ${RUSTC_WORKSPACE_WRAPPER-} = */clippy-driver ]]; then
-        # `.ci/run` builds with clippy, so only what no test builds is left. A check would compile all dependencies again.
+        # `.ci/run` builds with clippy, so only what no test builds is left.
         step "lints of the benchmarks" without_warnings cargo build --locked --bench '*'
-        step "lints of the unpublished programs" without_warnings cargo build --locked "${unpublished[@]}" --bins --bench '*'
+        check "lints of the unpublished packages" "${unpublished[@]}" --all-targets
     else
         check "lints" "${packages[@]}" --all-targets
         check "lints of the long tests" "${packages[@]}" "${long_binaries[@]}"
@@ -34,16 +34,16 @@ step_lints() {
 }
 
 step_features() {
-    check "tests without a runtime" --package raftring --no-default-features --features test-support --all-targets
     check "protocol without a runtime" --package raftring --no-default-features
+    [ "$all" = 1 ] || return 0
+    check "tests without a runtime" --package raftring --no-default-features --features test-support --all-targets
     check "default features" --package raftring --lib --test transport --test process
 }
 
-# With an example selected, cargo resolves features as the lints do, and reuses what they have checked.
 step_rustdoc() {
     component clippy clippy || return
     step "rustdoc" with RUSTDOCFLAGS="-D warnings" with_clippy cargo doc --no-deps --locked \
-        "${everything[@]}" --features "$checked_features" --lib --example without_io_uring
+        "${published[@]/#/--package=}" --features "$documented_features" --lib
 }
 
 # A check links nothing, so libFuzzer need not be built.

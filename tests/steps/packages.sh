@@ -44,11 +44,11 @@ check_packages() {
         cargo check --manifest-path "$logs/packages/Cargo.toml" --workspace --lib --bins --examples --features "$documented_features"
 }
 
-# readme_program <text>: prints the complete program of the README or of the page for threads that contains this text.
+# readme_program <text>: prints the complete program of the README or of the guides that contains this text.
 readme_program() {
     awk -v text="$1" '
         /^```/ { if (block ~ /fn main/ && index(block, text)) printf "%s", block; block = ""; next }
-        { block = block $0 "\n" }' README.md docs/transport/on-a-thread.md
+        { block = block $0 "\n" }' README.md docs/transport/on-a-thread.md docs/member/guide.md
 }
 
 # new_user <directory> <source of raftring and the member>: a crate outside the checkout, with the README's programs.
@@ -208,5 +208,5 @@ lock_lowest_versions() {
 step_lowest_versions() {
     step "the lowest versions of the direct dependencies" lock_lowest_versions || return
     step "the packages with those versions" cargo check --manifest-path "$logs/lowest/Cargo.toml" --locked --workspace \
-        --features "$documented_features,raftring/tokio"
+        --features "$documented_features"
 }

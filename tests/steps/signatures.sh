@@ -7,7 +7,7 @@ describe_libraries() {
     # cargo-semver-checks would do this itself, but with the latest dependencies and one build for each library.
     RUSTC_BOOTSTRAP=1 RUSTDOCFLAGS="-Z unstable-options --output-format json --document-private-items --document-hidden-items --cap-lints allow" \
         cargo doc --manifest-path "$1/Cargo.toml" --target-dir "$build" --locked --no-deps --lib \
-        "${libraries[@]/#/--package=}" --features "$documented_features,raftring/tokio" || return
+        "${libraries[@]/#/--package=}" --features "$documented_features" || return
     mkdir -p "$2" && mv "$build"/doc/*.json "$2"
 }
 

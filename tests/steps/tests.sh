@@ -113,6 +113,7 @@ with_few_threads() {
 }
 
 step_long_tests() {
+    [ "$(id -u)" != 0 ] || need nft nftables
     install_prometheus
     need chromium --no-install-recommends chromium
     build_long_tests || return
@@ -127,6 +128,14 @@ step_unpublished() {
     step "unpublished packages" with_few_threads test_unpublished --tests -- --include-ignored "${without_other_steps[@]}"
 }
 
+step_beside_etcd() {
+    step "a cluster with a real etcd" test_unpublished --test cluster -- --include-ignored mixed::one_etcd
+}
+
+step_perf_script() {
+    step "perf/run.sh, briefly" perf/run.sh load --followers 3 --rate 1000 --duration 1s
+}
+
 step_heavy_tests() {
     install_prometheus
     build_long_tests || return
@@ -138,7 +147,7 @@ step_heavy_tests() {
 step_examples() {
     local example
     build_long_tests || return
-    for example in own_messages own_messages_on_tokio two_members three_nodes many_groups three_members; do
+    for example in own_messages own_messages_on_tokio raft_rs_on_tokio two_members three_nodes many_groups three_members; do
         step "example $example" timeout 900 "$target/debug/examples/$example"
     done
 }

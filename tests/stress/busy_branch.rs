@@ -32,7 +32,7 @@ impl BusyBranch {
     ) -> Option<Input<Command>> {
         let input = tokio::select! {
             biased;
-            input = inputs.receive() => Some(input),
+            input = inputs.recv() => Some(input.unwrap_or(Input::Stopped)),
             () = ready(()) => None,
         };
         match &input {

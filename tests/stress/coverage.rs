@@ -25,6 +25,8 @@ const REQUIRED: &[&str] = &[
     "cancelled sends",
     "reports: Room",
     "reports: Loss",
+    "reports: Restarted",
+    "reports: Unreachable",
     "inputs beside a busy branch",
     "responses",
     "failed requests",

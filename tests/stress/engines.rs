@@ -24,6 +24,17 @@ impl Application {
                 self.flow_to(peer, priority).signal(Signal::Room);
                 self.world.count("reports: Room");
             }
+            Input::Unreachable { .. } => self.world.count("reports: Unreachable"),
+            Input::Restarted { peer } => {
+                self.world.count("reports: Restarted");
+                let starts = self.world.history().starts.iter().filter(|(id, _)| *id == peer.0).count();
+                if starts < 2 {
+                    self.world.violate("only a restart is reported as one", format!("member {peer}"));
+                }
+            }
+            Input::DuplicateId { peer, .. } => {
+                self.world.violate("a restart is no second process", format!("member {peer}"))
+            }
             Input::Local(Command::Stop) => {
                 self.send_as_engine(peers);
                 self.stop(peers.transport());
@@ -49,11 +60,10 @@ impl Application {
     pub(crate) fn run_on_thread(self: &Arc<Self>, peers: &Peers, mut inputs: Inputs<Command>) {
         loop {
             let began = tick();
-            let batched = if self.setup.collects_batches { inputs.try_receive() } else { None };
-            match batched.or_else(|| inputs.receive(None)) {
-                Some(Input::Stopped) => break,
+            let batched = if self.setup.collects_batches { inputs.try_recv().ok() } else { None };
+            match batched.or_else(|| inputs.recv()) {
                 Some(input) => self.handle(peers, input, began),
-                None => {}
+                None => break,
             }
             thread::sleep(self.delay_after_input());
             self.send_as_engine(peers);
@@ -79,10 +89,11 @@ impl Application {
             let began = tick();
             let input = if is_busy {
                 busy_branch.select(&self, &mut inputs).await
-            } else if let Some(input) = self.setup.collects_batches.then(|| inputs.try_receive()).flatten() {
+            } else if let Some(input) = self.setup.collects_batches.then(|| inputs.try_recv().ok()).flatten()
+            {
                 Some(input)
             } else {
-                Some(inputs.receive().await)
+                Some(inputs.recv().await.unwrap_or(Input::Stopped))
             };
             match input {
                 Some(Input::Stopped) => break,

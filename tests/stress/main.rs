@@ -21,6 +21,7 @@ mod flow;
 mod history;
 mod losses;
 mod member;
+mod membership;
 mod oracle;
 mod payload;
 mod plan;

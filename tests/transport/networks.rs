@@ -71,6 +71,36 @@ fn the_unspecified_ipv6_address_accepts_ipv4_whatever_the_default_is() {
     assert!(member.transport().stop().wait(PATIENCE));
 }
 
+#[test]
+#[ignore = "long"]
+fn a_link_that_the_senders_own_firewall_drops_is_replaced_without_a_timeout() {
+    if Command::new("nft").arg("--version").output().is_err() {
+        return skip(Need::NetworkNamespaces, "no nft here (apt-get install nftables)");
+    }
+    if !is_isolated() {
+        return;
+    }
+    let [(one, mut inputs), (two, _inputs_of_two)] = [1, 2].map(|id| {
+        let mut config = Config::new(id, crate::common::CLUSTER);
+        crate::common::disable_timeouts(&mut config);
+        config.listen = raftring::Listen::Address(([127, 0, 0, 1], 2380 + id as u16).into());
+        let (peers, inputs) = raftring::Inputs::<()>::start(config).expect("it starts");
+        peers.add_peer(3 - id, [format!("http://127.0.0.1:{}", 2383 - id)]).expect("it is valid");
+        (peers, inputs)
+    });
+    assert_eq!(two.transport().until_linked(1, raftring::StreamKind::Msgapp).wait(PATIENCE), Ok(()));
+    assert_eq!(one.transport().until_linked(2, raftring::StreamKind::Msgapp).wait(PATIENCE), Ok(()));
+    // With unacknowledged bytes, the kernel would retransmit instead of probing.
+    std::thread::sleep(Duration::from_millis(500));
+    run("nft add table ip fault; add chain ip fault out { type filter hook output priority 0; }");
+    run("nft add rule ip fault out tcp flags syn ct mark set 1; add rule ip fault out ct mark != 1 drop");
+    one.try_send(2, raftring::Priority::Bulk, "lost").expect("the link is up");
+    while !matches!(inputs.recv_timeout(PATIENCE).expect("an input"), raftring::Input::Loss { .. }) {}
+    wait_until("the transport has found the link dead, and not the kernel", || {
+        one.transport().read_timeouts(2, raftring::StreamKind::Msgapp) > 0
+    });
+}
+
 /// The address of both members.
 const ALIVE: &str = "192.0.2.1";
 

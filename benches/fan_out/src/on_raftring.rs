@@ -106,7 +106,7 @@ fn step(peers: &Peers, input: Input<()>, meter: &Meter) -> Result<()> {
 pub(crate) fn lead_on_thread(meter: &Meter) -> Result<()> {
     let (peers, mut inputs) = Inputs::start(config())?;
     begin(&peers, inputs.sender(), meter)?;
-    while let Some(input) = inputs.receive(None) {
+    while let Some(input) = inputs.recv() {
         step(&peers, input, meter)?;
     }
     Ok(())
@@ -115,7 +115,8 @@ pub(crate) fn lead_on_thread(meter: &Meter) -> Result<()> {
 pub(crate) async fn lead_in_task(meter: &Meter) -> Result<()> {
     let (peers, mut inputs) = TokioInputs::start(config()).await?;
     begin(&peers, inputs.sender(), meter)?;
-    loop {
-        step(&peers, inputs.receive().await, meter)?;
+    while let Some(input) = inputs.recv().await {
+        step(&peers, input, meter)?;
     }
+    Ok(())
 }

@@ -49,7 +49,7 @@ pub(crate) fn serve_in_task(client_port: u16) -> Result<()> {
         let (peers, mut inputs) = TokioInputs::<()>::start(config(SERVER)).await?;
         greet(peers.transport(), client_port)?;
         loop {
-            if let Input::Message { from, priority, bytes } = inputs.receive().await {
+            if let Input::Message { from, priority, bytes } = inputs.recv().await.context("stopped")? {
                 peers.try_send(from, priority, bytes)?;
             }
         }
@@ -60,7 +60,7 @@ pub(crate) fn serve_in_thread(client_port: u16) -> Result<()> {
     let (peers, mut inputs) = Inputs::<()>::start(config(SERVER))?;
     greet(peers.transport(), client_port)?;
     loop {
-        if let Some(Input::Message { from, priority, bytes }) = inputs.receive(None) {
+        if let Some(Input::Message { from, priority, bytes }) = inputs.recv() {
             peers.try_send(from, priority, bytes)?;
         }
     }
@@ -73,7 +73,7 @@ pub(crate) fn call_engine(design: &str) -> Result<Server> {
         peers.try_send(SERVER, Priority::Bulk, PAYLOAD)?;
         loop {
             if let Input::Message { bytes, .. } =
-                inputs.receive(Instant::now() + PATIENCE).context("no answer")?
+                inputs.recv_deadline(Instant::now() + PATIENCE).context("no answer")?
             {
                 ensure!(bytes == PAYLOAD, "the answer is wrong");
                 return Ok(());

@@ -1,4 +1,4 @@
-//! The README's program with a long timeout, for tests in which no write may fail on a slow machine.
+//! The guide's program with a long timeout, for tests in which no write may fail on a slow machine.
 //!
 //! `patient_notes URL [OTHER_URLS...]` writes each line of its input, and then prints all notes.
 

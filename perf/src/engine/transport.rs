@@ -81,7 +81,7 @@ pub(super) fn start_thread(own: Peer<TcpListener>, others: &[Peer<SocketAddr>]) 
     link(peers.transport(), others, &causes)?;
     let post = post_to(inputs.sender());
     let run = move |mut engine: Engine| {
-        while let Some(input) = inputs.receive(None)
+        while let Some(input) = inputs.recv()
             && step(&mut engine, &peers, input)?
         {}
         Ok(())
@@ -99,7 +99,7 @@ pub(super) fn start_task(
     link(peers.transport(), others, &causes)?;
     Ok(as_task(runtime, post_to(inputs.sender()), |mut engine| async move {
         loop {
-            let input = inputs.receive().await;
+            let Some(input) = inputs.recv().await else { return Ok(()) };
             if !step(&mut engine, &peers, input)? {
                 return Ok(());
             }

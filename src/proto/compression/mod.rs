@@ -141,7 +141,10 @@ impl Compressor {
 
 /// Compresses some parts of a long write alone, because all of that write must then take the same way.
 fn sample(write: &Chain) -> Sizes {
-    let at = |place| part(write, write.len() / SAMPLED_PLACES * place, JUDGED_BYTES / SAMPLED_PLACES);
+    let bytes = JUDGED_BYTES / SAMPLED_PLACES;
+    let stride = write.len() / SAMPLED_PLACES;
+    // Equal distances could hit only the random ones of alternating messages.
+    let at = |place| part(write, stride * place + place * place * 389 % (stride - bytes), bytes);
     let sample = Vec::from_iter((0..SAMPLED_PLACES).flat_map(at)).concat();
     Sizes { before: sample.len(), after: zstd::compressed_size(&sample) }
 }

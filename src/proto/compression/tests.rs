@@ -84,6 +84,7 @@ fn record(random: &mut SmallRng) -> Vec<u8> {
 }
 
 #[test]
+#[ignore = "long"]
 fn random_values_do_not_turn_compression_off_for_the_records_between_them() {
     let mut random = SmallRng::seed_from_u64(1);
     for value_bytes in [2 << 10, 64 << 10, 1 << 20] {

@@ -1,11 +1,14 @@
 //! Tells a peer's restart from a second process with its ID, by the `start` numbers of their hellos.
 //!
 //! A new number gets the links at once, because it is nearly always a restart. Only a process that still runs can return with its old
-//! number. It gets its links back, and the newer process is refused from then on.
+//! number. It gets its links back, and the newer process is refused from then on, unless the application has named only the newer one's URL.
 
+use std::fmt;
+use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use crate::proto::codec::StreamKind;
+use crate::proto::peer_url::PeerUrl;
 use crate::rules::Rule;
 
 /// The reason in the `end` frame for a second process.
@@ -22,10 +25,25 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 /// So many processes of a peer are remembered.
 const PROCESSES_MAX: usize = 8;
 
+/// Where a process is. Its URL alone would not do, because a cloned configuration has the same.
+#[derive(Debug)]
+pub(crate) struct Address {
+    pub(crate) remote: SocketAddr,
+    /// The URL that was dialled, or that the process has advertised.
+    pub(crate) url: Option<PeerUrl>,
+}
+
+impl fmt::Display for Address {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}", self.remote)?;
+        self.url.iter().try_for_each(|url| write!(f, " ({url})"))
+    }
+}
+
 #[derive(Debug)]
 struct Process {
     start: u64,
-    address: String,
+    address: Address,
     displaced_at: Option<Instant>,
 }
 
@@ -47,12 +65,16 @@ fn is_within(since: Option<Instant>, time: Duration, now: Instant) -> bool {
 }
 
 impl Processes {
-    /// Returns the address of the process that keeps the links, if the one with this hello must be refused.
-    pub(crate) fn refuses(&self, start: u64, now: Instant) -> Option<&str> {
+    /// Returns the address of the process that keeps the links, if the one with this hello must be refused. `urls` are the peer's.
+    pub(crate) fn refuses(&self, start: u64, urls: &[PeerUrl], now: Instant) -> Option<&Address> {
         let holder = self.holder(now)?;
         let other = self.position(start).filter(|other| *other != holder)?;
         let is_first = other < holder && is_within(self.known[other].displaced_at, RETURN_TIME, now);
-        (!is_first && Rule::FirstProcessKeepsLinks.holds()).then_some(&self.known[holder].address)
+        let is_named =
+            |process: usize| self.known[process].address.url.as_ref().map(|url| urls.contains(url));
+        let has_moved = [other, holder].map(is_named) == [Some(false), Some(true)];
+        let is_refused = !is_first || has_moved;
+        (is_refused && Rule::FirstProcessKeepsLinks.holds()).then_some(&self.known[holder].address)
     }
 
     /// Returns true if a refusal is to be reported now.
@@ -69,7 +91,7 @@ impl Processes {
         &mut self,
         kind: StreamKind,
         start: u64,
-        address: String,
+        address: Address,
         now: Instant,
     ) -> bool {
         let has_changed = self.current.is_some_and(|current| current != start);
@@ -112,9 +134,22 @@ impl Processes {
 mod tests {
     use super::*;
 
+    fn url(start: u64) -> Option<PeerUrl> {
+        PeerUrl::parse(&format!("http://10.0.0.1:{start}")).ok()
+    }
+
+    fn keeper(processes: &Processes, start: u64, now: Instant) -> Option<u16> {
+        processes.refuses(start, &[], now).map(|address| address.remote.port())
+    }
+
     fn link(processes: &mut Processes, start: u64, now: Instant) -> bool {
-        assert_eq!(processes.refuses(start, now), None);
-        processes.handle_link(StreamKind::Message, start, start.to_string(), now)
+        assert_eq!(keeper(processes, start, now), None);
+        processes.handle_link(
+            StreamKind::Message,
+            start,
+            Address { remote: ([10, 0, 0, 1], start as u16).into(), url: url(start) },
+            now,
+        )
     }
 
     #[test]
@@ -124,11 +159,11 @@ mod tests {
         assert!(!link(&mut processes, 1, now));
         for second in 2..100 {
             assert!(link(&mut processes, second, now) && link(&mut processes, 1, now));
-            assert_eq!(processes.refuses(second, now), Some("1"));
+            assert_eq!(keeper(&processes, second, now), Some(1));
         }
         assert_eq!(processes.known.len(), PROCESSES_MAX);
         processes.handle_closed(StreamKind::Message, now);
-        assert_eq!(processes.refuses(99, now), Some("1"));
+        assert_eq!(keeper(&processes, 99, now), Some(1));
         assert!(link(&mut processes, 99, now + REDIAL_TIME));
     }
 
@@ -138,6 +173,10 @@ mod tests {
         let now = Instant::now();
         link(&mut processes, 1, now);
         link(&mut processes, 2, now);
-        assert_eq!(processes.refuses(1, now + RETURN_TIME), Some("2"));
+        assert_eq!(keeper(&processes, 1, now + RETURN_TIME), Some(2));
+        assert!(
+            processes.refuses(1, url(2).as_slice(), now).is_some(),
+            "the application has named the replacement"
+        );
     }
 }

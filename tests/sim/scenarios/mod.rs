@@ -7,6 +7,7 @@ mod connections;
 mod contract;
 mod delivery;
 mod engines;
+mod membership;
 mod writing;
 
 use std::thread;
@@ -51,7 +52,8 @@ noticed_by! {
     BusyThreadLeavesToCore => writing::a_thread_writes_only_while_it_has_time,
     SinglesShareWrites => writing::single_messages_share_writes_while_their_thread_is_preempted,
     BacklogCatchesUp => writing::only_a_backlog_of_the_core_gets_direct_writes,
-    BacklogEndsDirectly => writing::each_mode_of_writing_ends_with_its_cause,
+    BacklogEndsDirectly => writing::only_a_backlog_of_the_core_gets_direct_writes,
+    FirstProcessKeepsLinks => membership::the_first_of_two_processes_with_one_id_keeps_its_links,
     WaitingGoFirst => delivery::a_new_message_follows_those_that_wait,
     StreamIsHeld => delivery::appends_wait_at_their_sender_while_heartbeats_arrive,
     ListsAreLimited => delivery::a_long_pause_drops_the_excess_and_keeps_the_connection,

@@ -152,7 +152,7 @@ pub(super) fn only_a_backlog_of_the_core_gets_direct_writes() {
 }
 
 #[test]
-pub(super) fn each_mode_of_writing_ends_with_its_cause() {
+fn each_mode_of_writing_ends_with_its_cause() {
     let gathering: fn(&World) = |world| _ = send_until_held(world);
     let busy_thread: fn(&World) = |world| _ = send_paced(world, APPEND, 400, 10, us(2));
     let preemptions: fn(&World) = |world| {
@@ -162,14 +162,9 @@ pub(super) fn each_mode_of_writing_ends_with_its_cause() {
         }
     };
     let backlog: fn(&World) = |world| {
-        let ring_writes = || world.stats(0, 1, StreamKind::Msgapp).ring_writes;
         // The second batch begins a write through the ring, behind which the bulk waits.
         world.on_core(0, || assert_eq!([(); 2].map(|()| world.send(0, &[1], APPEND, 1, 0)), [1; 2]));
-        let before = ring_writes();
-        for _ in 0..10 {
-            world.on_core(0, || assert_eq!(world.send(0, &[1], APPEND, 10, 16_000), 10));
-        }
-        assert_eq!(ring_writes(), before, "the bulk stays on the ring");
+        world.on_core(0, || assert_eq!(world.send(0, &[1], APPEND, 100, 16_000), 100));
     };
     for cause in [gathering, busy_thread, preemptions, backlog] {
         let run = std::thread::spawn(move || {

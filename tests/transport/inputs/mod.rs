@@ -1,5 +1,6 @@
 //! Engines that read their links themselves, over real sockets. The simulator checks the handovers at every moment.
 
+mod channel;
 mod contract;
 #[cfg(feature = "tokio")]
 mod task;

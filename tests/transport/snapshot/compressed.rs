@@ -11,9 +11,10 @@ use rand::{RngCore, SeedableRng};
 use super::fixtures::{Bits, Two};
 use crate::common::compressed_bytes;
 
-fn linked(compression: &Compression, bytes_max: u64) -> Two {
+pub(super) fn linked(compression: &Compression, bytes_max: u64) -> Two {
     let two = Two::start_with(&CoresConfig::default(), |config| {
         config.links = true;
+        config.snapshot_resume_time = crate::common::NEVER;
         config.compression = compression.clone();
         config.snapshot_bytes_max = bytes_max;
     });

@@ -110,6 +110,29 @@ fn an_interrupted_snapshot_resumes_where_it_stopped() {
     two.assert_over(1, &[SnapshotStatus::Failure, SnapshotStatus::Finish]);
 }
 
+#[cfg(feature = "zstd")]
+#[test]
+fn a_compressed_snapshot_resumes_with_a_new_history() {
+    use rand::{Rng, SeedableRng};
+
+    let two = super::compressed::linked(&raftring::Compression::All, u64::MAX);
+    let proxy = Proxy::start(&two.two);
+    two.one.transport().update_peer(2, [&proxy.url]).expect("a valid URL");
+    // Six bits of each byte are random, and the history is shorter than a repetition.
+    let mut random = rand::rngs::SmallRng::seed_from_u64(0);
+    let bytes = Vec::from_iter((0..1 << 20).map(|_| random.random_range(0..64))).repeat(LEN >> 20);
+    let bits = Bits { bytes: bytes.into(), ..Bits::tagged(LEN) };
+    cut_once(&two, &proxy, &bits);
+    assert_eq!(two.send(1, bits.clone()).wait(PATIENCE), Some(Ok(())));
+    two.assert_arrived(1, &bits.bytes);
+    let offset = offset_of_second(&two);
+    let forwarded = proxy.forwarded.load(Ordering::SeqCst);
+    assert!(
+        offset > CUT / 2 && forwarded < (LEN as u64 - offset) * 9 / 10,
+        "{forwarded} bytes from {offset} on"
+    );
+}
+
 /// A retry that cannot connect does not discard the partial snapshot.
 #[test]
 fn a_failed_retry_does_not_prevent_resuming() {

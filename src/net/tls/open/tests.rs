@@ -243,11 +243,44 @@ fn a_ticket_may_begin_in_the_last_read_of_the_handshake() {
     let ticket = [&[NEW_SESSION_TICKET, 0, 0, body.len() as u8], &body[..]].concat();
     let begun = [flight, seal(ContentType::Handshake, &ticket[..50])].concat();
     let (finished, is_complete) = client.handle_bytes(&begun);
-    assert!(!finished.is_empty() && is_complete == Ok(false), "{is_complete:?}");
+    assert!(!finished.is_empty() && is_complete == Ok(true), "{is_complete:?}");
     let rest =
         [seal(ContentType::Handshake, &ticket[50..]), seal(ContentType::ApplicationData, b"data")].concat();
-    let (_, is_complete) = client.handle_bytes(&rest);
-    assert_eq!(is_complete, Ok(true));
     let (mut halves, _) = client.finish(&Pool::new()).expect("it is complete");
-    assert_eq!(open(&mut halves.opener, &[], &[10]).expect("opened"), b"data");
+    assert_eq!(open(&mut halves.opener, &rest, &[10]).expect("opened"), b"data");
+}
+
+#[test]
+fn a_key_update_may_arrive_with_the_last_message_of_the_handshake() {
+    let credentials = credentials(TlsVersion::V1_3, &[]);
+    let name = credentials.server_name("localhost").expect("a name");
+    let mut client = rustls::ClientConnection::new(credentials.client(), name).expect("a client");
+    let server = UnbufferedServerConnection::new(credentials.server()).expect("a server");
+    let mut server = Handshake::new(Side::Server(server), Vocabulary::LIBRARY);
+    let take_output = |client: &mut rustls::ClientConnection| {
+        let mut bytes = Vec::new();
+        while client.write_tls(&mut bytes).expect("room") > 0 {}
+        bytes
+    };
+    let receive = |client: &mut rustls::ClientConnection, mut bytes: &[u8]| {
+        while !bytes.is_empty() {
+            client.read_tls(&mut bytes).expect("room");
+            client.process_new_packets().expect("valid records");
+        }
+    };
+    let (flight, _) = server.handle_bytes(&take_output(&mut client));
+    receive(&mut client, &flight);
+    client.refresh_traffic_keys().expect("the handshake is complete");
+    io::Write::write_all(&mut client.writer(), b"ping").expect("room");
+    let (rest, is_complete) = server.handle_bytes(&take_output(&mut client));
+    assert_eq!(is_complete, Ok(true));
+
+    let (mut server, _) = server.finish(&Pool::new()).expect("it is complete");
+    assert_eq!(open(&mut server.opener, &[], &[100]).expect("it decrypts"), b"ping");
+    let mut sealed = Chain::default();
+    server.sealer.seal(&chain(&[b"pong".into()]), &mut sealed).expect("it encrypts");
+    receive(&mut client, &[rest, sealed.to_vec()].concat());
+    let mut answer = [0; 4];
+    client.reader().read_exact(&mut answer).expect("it has arrived");
+    assert_eq!(&answer, b"pong");
 }
