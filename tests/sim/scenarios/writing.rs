@@ -166,9 +166,13 @@ fn each_mode_of_writing_ends_with_its_cause() {
         world.on_core(0, || assert_eq!([(); 2].map(|()| world.send(0, &[1], APPEND, 1, 0)), [1; 2]));
         world.on_core(0, || assert_eq!(world.send(0, &[1], APPEND, 100, 16_000), 100));
     };
-    for cause in [gathering, busy_thread, preemptions, backlog] {
+    // A core whose turns are slower than the messages is a cause by itself: each of its writes finds the next message waiting.
+    let slow = us(100);
+    for (cause, wake_delay) in
+        [(gathering, slow), (busy_thread, slow), (preemptions, slow), (backlog, us(10))]
+    {
         let run = std::thread::spawn(move || {
-            let world = connected(Plan { wake_delay: us(100), ..Plan::default() });
+            let world = connected(Plan { wake_delay, ..Plan::default() });
             cause(&world);
             send_paced(&world, APPEND, 1_000, 10, us(30));
             assert_eq!(send_paced(&world, APPEND, 200, 10, us(30)), 200);
