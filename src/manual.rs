@@ -41,7 +41,7 @@ macro_rules! examples {
 
 examples! {
     own_messages_on_tokio: "own_messages_on_tokio.rs",
-    raft_rs_on_tokio: "raft_rs_on_tokio/engine.rs" "raft_rs_on_tokio/main.rs" "raft_rs_on_tokio/store.rs",
+    raft_rs_on_tokio: "raft_rs_on_tokio/engine.rs" "raft_rs_on_tokio/main.rs" "raft_rs_on_tokio/store.rs" "raft_rs_on_tokio/wire.rs",
     three_nodes: "three_nodes.rs",
     two_members: "two_members.rs",
 }

@@ -2,15 +2,14 @@
 
 use std::time::Duration;
 
-use protobuf::Message as _;
 use raft::prelude::{
     ConfChange, ConfChangeType, Entry, EntryType, Message, MessageType, RawNode, SnapshotStatus,
 };
 use raftring::{Input, Peers, Priority, Responder, TokioInputs};
 use tokio::sync::oneshot;
 
-use crate::Outcome;
 use crate::store::{State, Store};
+use crate::{Outcome, wire};
 
 /// What clients ask of a member. A proposal can be lost, so they repeat it until they read its effect.
 pub(crate) enum Command {
@@ -51,11 +50,7 @@ impl Engine {
 
     fn handle(&mut self, input: Input<Command>) -> Outcome {
         match input {
-            Input::Message { bytes, .. } => {
-                let mut message = Message::default();
-                message.merge_from_bytes(&bytes)?;
-                self.node.step(message)?;
-            }
+            Input::Message { bytes, .. } => self.node.step(wire::decode(&bytes)?)?,
             Input::Loss { peer, priority } => self.report_loss(peer.into(), priority),
             Input::Question { body, responder, .. } => self.answer(&body, responder)?,
             // This may be a leader that has joined while this member was away.
@@ -65,7 +60,7 @@ impl Engine {
             }
             Input::Removed { .. } => _ = self.peers.stop(),
             Input::Local(Command::Insert(word)) => self.node.propose(Vec::new(), word.into())?,
-            Input::Local(Command::Remove(id)) => self.propose_change(ConfChangeType::RemoveNode, id, "")?,
+            Input::Local(Command::Remove(id)) => self.propose_change(id, None)?,
             Input::Local(Command::Read(client)) => _ = client.send(self.node.store().state.clone()),
             _ => {}
         }
@@ -81,15 +76,14 @@ impl Engine {
         } else if !state.removed.contains(&id) {
             // The call checks the ID and the URL, and a member that has moved may be needed for the commit.
             self.peers.add_peer(id, [url])?;
-            self.propose_change(ConfChangeType::AddNode, id, url)?;
+            self.propose_change(id, Some(url))?;
         }
         Ok(())
     }
 
-    fn propose_change(&mut self, kind: ConfChangeType, node_id: u64, url: &str) -> Outcome {
-        let mut change = ConfChange { node_id, ..ConfChange::default() };
-        change.set_change_type(kind);
-        Ok(self.node.propose_conf_change(url.into(), change)?)
+    /// Without a URL, the member is removed. `apply_change` makes the real `ConfChange` from the context.
+    fn propose_change(&mut self, id: u64, url: Option<&str>) -> Outcome {
+        Ok(self.node.propose_conf_change(postcard::to_stdvec(&(id, url))?, ConfChange::default())?)
     }
 
     fn send(&mut self, messages: Vec<Message>) -> Outcome {
@@ -99,7 +93,7 @@ impl Engine {
                 MessageType::MsgAppend | MessageType::MsgPropose | MessageType::MsgSnapshot => Priority::Bulk,
                 _ => Priority::Urgent,
             };
-            match self.peers.try_send(message.to, priority, message.write_to_bytes()?) {
+            match self.peers.try_send(message.to, priority, wire::encode(&message)?) {
                 // Raft's next probe follows the snapshot on its link, and finds out whether that has arrived.
                 Ok(()) if kind == MessageType::MsgSnapshot => {
                     self.node.report_snapshot(message.to, SnapshotStatus::Finish)
@@ -159,16 +153,21 @@ impl Engine {
     }
 
     fn apply_change(&mut self, entry: &Entry) -> Outcome {
-        let mut change = ConfChange::default();
-        change.merge_from_bytes(&entry.data)?;
+        let (node_id, url): (u64, Option<String>) = postcard::from_bytes(&entry.context)?;
+        let mut change = ConfChange { node_id, ..ConfChange::default() };
+        change.set_change_type(if url.is_some() {
+            ConfChangeType::AddNode
+        } else {
+            ConfChangeType::RemoveNode
+        });
         let voters = self.node.apply_conf_change(&change)?;
         let Store { log, state, .. } = self.node.mut_store();
         log.wl().set_conf_state(voters);
-        if change.get_change_type() == ConfChangeType::RemoveNode {
-            state.urls.remove(&change.node_id);
-            state.removed.insert(change.node_id);
+        if let Some(url) = url {
+            state.urls.insert(node_id, url);
         } else {
-            state.urls.insert(change.node_id, String::from_utf8_lossy(&entry.context).into());
+            state.urls.remove(&node_id);
+            state.removed.insert(node_id);
         }
         self.update_peers()
     }

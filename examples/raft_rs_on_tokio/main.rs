@@ -4,6 +4,7 @@
 
 mod engine;
 mod store;
+mod wire;
 
 use std::collections::BTreeMap;
 use std::net::TcpListener;

@@ -34,6 +34,8 @@ step_signatures() {
         [ "$name" = raftring-ctl ] || libraries+=("$name")
     done
     step "the items of $latest_release" describe_release && step "today's items" describe_libraries . "$logs/today" || return
+    # A name that has only left the docs still works.
+    sed -i 's/#\[doc(hidden)\]/#[doc(inline)]/g' "$logs"/today/*.json
     for name in "${libraries[@]//-/_}"; do
         # Without the release type, a version 0.8.0 would be allowed to break everything.
         step "signatures of $name" cargo semver-checks --release-type minor \
