@@ -147,8 +147,12 @@ impl Engine {
             Input::Unreachable { peer, reason } => {
                 note("inputs of unreachable peers", (pair_to(peer), reason))
             }
-            Input::Restarted { .. } | Input::Removed { .. } | Input::DuplicateId { .. } => {
-                panic!("no process of this world has restarted, or was shut out")
+            Input::Restarted { peer } => {
+                assert!(crate::chance::tally().contains_key("restarts"), "{peer} has not restarted");
+                note("inputs of restarts", pair_to(peer));
+            }
+            Input::Removed { .. } | Input::DuplicateId { .. } => {
+                panic!("no process of this world is shut out")
             }
             Input::Local(job) => {
                 if let Some(world) = world.filter(|_| !self.peers.transport().is_stopped()) {

@@ -49,7 +49,7 @@ const COVERED: &str = "reset, closed by a middlebox, half open, paused, flipped 
     failed requests, offers that were left, dropped by full queues, dropped with their connection, merged heartbeats, \
     dropped by full waiting lists, reported gaps, reports of unreachable peers, injected delays, \
     reads of engines, cancelled waits, delivered POSTs, closed unread links, \
-    steps of a blocked engine, inputs of room, inputs of unreachable peers, inputs of losses, confirmed stops, unconfirmed stops, dead links";
+    steps of a blocked engine, inputs of room, inputs of restarts, inputs of unreachable peers, inputs of losses, confirmed stops, unconfirmed stops, dead links";
 
 /// The seeds that the environment selects, or else the first `count`.
 fn seeds(count: u64) -> Range<u64> {

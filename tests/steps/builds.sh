@@ -92,7 +92,7 @@ step_rust_version() {
         skip "Rust $version: neither micromamba nor rustup could install it"
         return
     fi
-    local check=(with_rust "$version" cargo check --locked --target-dir "$target/rust-version")
+    local check=(with RUSTC_WORKSPACE_WRAPPER= with_rust "$version" cargo check --locked --target-dir "$target/rust-version")
     step "Rust $version" "${check[@]}" "${published[@]/#/--package=}" --features "$documented_features"
     [ "$all" = 1 ] && has_protoc || return 0
     step "Rust $version with prost and aws-lc" "${check[@]}" --package raftring --features raft-rs,tls

@@ -1,3 +1,3 @@
-//! The program of the README. It is in a file of its own, which is printed there and in the crate's documentation.
+//! The program of the guide. It is in a file of its own, which is printed there and in the crate's documentation.
 
 include!("program.rs");

@@ -48,26 +48,32 @@ fn the_ctl_of_0_7_0_operates_todays_members() {
 #[ignore = "long"]
 fn a_kept_replica_stays_readable_after_the_upgrade_and_a_marked_one_is_rebuilt() {
     let Some((old, new)) = builds(V0_7) else { return };
-    let mut cluster = Cluster::start(Spread, &[&old; 3]);
-    let old_ctl = cluster.ctl(&old);
-    mark_one_replica(&mut cluster, &old_ctl);
-    rebuild(&cluster, &old_ctl, 2, &[]);
-    check_repaired(&mut cluster, &old_ctl, "0");
-    let names = fs::read_dir(cluster.directory(2)).expect("a directory").flatten();
-    let mut names = names.filter_map(|entry| entry.file_name().into_string().ok());
-    let name = names.find(|name| name.starts_with("replaced-shard-1-")).expect("a kept replica");
-    let kept = cluster.directory(2).join(&name);
-    let read_log = |build: &Build| {
-        let output =
-            Command::new(&build.ctl).arg("log").arg(&kept).arg("--json").output().expect("it starts");
-        assert!(output.status.success() && !output.stdout.is_empty(), "{output:?}");
+    let read_log = |build: &Build, kept: &std::path::Path| {
+        let output = Command::new(&build.ctl).arg("log").arg(kept).arg("--json").output().expect("it starts");
+        assert!(output.status.success(), "{output:?}");
         let lines = String::from_utf8(output.stdout).expect("UTF-8");
-        Value::from_iter(lines.lines().map(|line| serde_json::from_str::<Value>(line).expect("JSON")))
+        Vec::from_iter(lines.lines().map(|line| serde_json::from_str::<Value>(line).expect("JSON")))
     };
-    let log = read_log(&old);
+    // A snapshot just before the rebuild leaves an empty log, which would prove nothing.
+    let keep_replica_with_entries = |_| {
+        let mut cluster = Cluster::start(Spread, &[&old; 3]);
+        let old_ctl = cluster.ctl(&old);
+        mark_one_replica(&mut cluster, &old_ctl);
+        rebuild(&cluster, &old_ctl, 2, &[]);
+        check_repaired(&mut cluster, &old_ctl, "0");
+        let names = fs::read_dir(cluster.directory(2)).expect("a directory").flatten();
+        let mut names = names.filter_map(|entry| entry.file_name().into_string().ok());
+        let name = names.find(|name| name.starts_with("replaced-shard-1-")).expect("a kept replica");
+        let log = read_log(&old, &cluster.directory(2).join(&name));
+        (!log.is_empty()).then_some((cluster, old_ctl, name, log))
+    };
+    let (mut cluster, old_ctl, name, log) =
+        (0..10).find_map(keep_replica_with_entries).expect("a log with entries");
 
     upgrade_with_a_marked_replica(&mut cluster, &old, &new);
-    assert_has_fields(&read_log(&new), &log);
+    let upgraded = read_log(&new, &cluster.directory(2).join(&name));
+    assert_eq!(upgraded.len(), log.len());
+    assert_has_fields(&upgraded.into(), &log.into());
     for ctl in [old_ctl, cluster.ctl(&new)] {
         wait_until("the status lists the kept replica", || {
             ctl.run(&["status"]).1.to_string().contains(&name)
