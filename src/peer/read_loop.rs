@@ -116,7 +116,11 @@ impl ReadLoop {
         if engine.is_none() && now < state.receiver.decoder.poll_timeout() {
             return;
         }
-        let unread = socket.peek_now(&mut [0]).ok();
+        let unread = match socket.peek_now(&mut [0]) {
+            Err(error) if error.kind() == ErrorKind::WouldBlock => None,
+            // An error is the end of the link, which must be read too.
+            peeked => Some(peeked.unwrap_or(0)),
+        };
         if unread > Some(0) {
             state.receiver.decoder.handle_pause(now.saturating_duration_since(transport.epoch), now);
         }
