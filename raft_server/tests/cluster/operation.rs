@@ -116,8 +116,7 @@ fn a_log_that_is_not_read_or_was_closed_does_not_stop_a_member() {
     }
 }
 
-/// Method: the copy runs beside the original until the others warn. Then entries are written, until one of the two
-/// lacks what the other has acknowledged.
+/// Goal: a process with a copy of a data directory is named, and one of the two is refused.
 #[test]
 #[ignore = "long"]
 fn two_processes_with_one_id_are_reported() {
@@ -137,14 +136,10 @@ fn two_processes_with_one_id_are_reported() {
     assert!(copied.expect("it starts").success());
     cluster[original].signal(Signal::CONT);
     copy.start();
-    let advice = "another process may use this id";
-    wait_until("a warning of the leader", || cluster[leader].log().contains(advice));
-    wait_until("the end of one of them", || {
-        let _ = cluster[leader].door().put("key", "value");
-        !copy.is_running() || !cluster[original].is_running()
+    wait_until("the leader names both", || cluster[leader].log().contains("two processes have the ID"));
+    wait_until("one of them learns that it is refused", || {
+        (copy.log() + &cluster[original].log()).contains("another process with this member's ID")
     });
-    let log = if copy.is_running() { cluster[original].log() } else { copy.log() };
-    assert!(log.lines().any(|line| line.contains("ending: ") && line.contains(advice)), "{log}");
 }
 
 /// Goal: the bound on memory in the README.
