@@ -9,7 +9,7 @@
 #                                      on monoio: five rounds
 #   perf/run.sh --rival tonic ...      only this transport, in any comparison: go-rafthttp, tcp-tokio, tcp-monoio or tonic
 #   perf/run.sh quorum                 quorum latency, beside plain TCP and tonic (4 minutes)
-#   perf/run.sh sweep                  quorum latency and the highest rate with 3 to 127 followers, as an SVG (7 minutes)
+#   perf/run.sh sweep                  quorum latency and the highest rate with 3 to 127 followers, as an SVG
 #   perf/run.sh --tls                  TLS compared with plain TCP, and with tokio-rustls: five rounds
 #   perf/run.sh --driver epoll         without io_uring; also after --quick, --rivals and single runs
 #   perf/run.sh --report page.html     another place for the page of plots; also after --quick and --rivals

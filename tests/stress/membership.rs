@@ -19,7 +19,7 @@ fn start(id: u64) -> (Peers, Inputs, String) {
     (peers, inputs, url)
 }
 
-/// The seed admits whoever asks, and removes a member at its wish. It returns the members that have had a clone.
+/// The seed adds and removes members on request. It returns the members that have had a clone.
 fn run_seed(peers: &Peers, mut inputs: Inputs) -> Vec<MemberId> {
     let mut cloned = Vec::new();
     while let Some(input) = inputs.recv() {

@@ -145,9 +145,9 @@ fn the_rustdoc_has_every_page_of_its_package() {
     let tree = Tree::read();
     let text_of = |path| &tree.files.iter().find(|file| file.path == path).expect("it is there").text;
     let elsewhere = ["transport/crate.md", "transport/openraft.md"];
-    for (folder, manual) in [("transport/", "src/manual.rs"), ("member/", "member/src/manual.rs")] {
+    for (prefix, manual) in [("transport/", "src/manual.rs"), ("member/", "member/src/manual.rs")] {
         let pages = tree.documents().filter_map(|file| file.path.strip_prefix("docs/"));
-        for page in pages.filter(|page| page.starts_with(folder) && !elsewhere.contains(page)) {
+        for page in pages.filter(|page| page.starts_with(prefix) && !elsewhere.contains(page)) {
             assert!(text_of(manual).contains(page), "add {page} to {manual}");
         }
     }

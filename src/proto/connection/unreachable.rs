@@ -1,4 +1,4 @@
-//! Why a peer is not connected, and how often an engine is told so.
+//! Why a peer is not connected, and how often that is reported to an engine.
 
 use std::time::{Duration, Instant};
 
@@ -41,7 +41,7 @@ pub enum UnreachableReason {
     DuplicateId,
 }
 
-/// What an engine is told about a failed dial.
+/// The report to an engine about a failed dial.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Setback {
     Unreachable(UnreachableReason),
