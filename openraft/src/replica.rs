@@ -1,21 +1,30 @@
 //! The local raft, as client requests use it.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, Fatal, RaftError};
 use openraft::storage::RaftStateMachine;
+use openraft::type_config::TypeConfigExt;
 use openraft::{Raft, RaftTypeConfig, ReadPolicy};
 use raftring::MemberId;
 use raftring_openraft_shared::{ForwardError, Outcome, Replica};
+
+/// From openraft 0.10.1 on, each append changes a follower's server metrics. A task that watches them pauses this long between two
+/// changes, because its wake-ups would slow the appends down.
+pub(crate) const WATCH_PAUSE: Duration = Duration::from_millis(10);
 
 /// Waits until this raft has stopped, and returns why: a storage error, a panic, or `Raft::shutdown`.
 ///
 /// A stopped raft never resumes, and its metrics and state machine keep their last values. A server should
 /// exit with the error, so that its supervisor restarts it.
 pub async fn stopped<C: RaftTypeConfig, SM: RaftStateMachine<C>>(raft: &Raft<C, SM>) -> Fatal<C> {
-    // These metrics do not change with each write.
     let mut metrics = raft.server_metrics();
-    while metrics.changed().await.is_ok() {}
+    // The first call takes an earlier change, so a raft that has stopped already needs no pause.
+    while metrics.changed().await.is_ok() && metrics.changed().await.is_ok() {
+        C::sleep(WATCH_PAUSE).await;
+    }
     // A raft that panics reports nothing.
     raft.metrics().borrow_watched().running_state.clone().err().unwrap_or(Fatal::Panicked)
 }

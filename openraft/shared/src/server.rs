@@ -41,6 +41,12 @@ pub(crate) struct Inbox {
     pub(crate) announced: Notify,
 }
 
+/// Identifies the raft for which an inbox was opened.
+pub(crate) struct Opened {
+    group: GroupId,
+    sender: mpsc::WeakSender<Arrived>,
+}
+
 /// Input from a core. A link is queued after the requests that its core has read, so that raft gets all
 /// requests in order.
 enum Arrived {
@@ -77,8 +83,21 @@ impl Inbox {
         Self { groups, bytes, application, announced: Notify::new() }
     }
 
-    pub(crate) fn close(&self, group: GroupId) {
-        self.groups.write().unwrap_or_else(PoisonError::into_inner).remove(&group);
+    /// Replaces the raft that gets the requests of this group.
+    fn open(&self, group: GroupId) -> (Opened, mpsc::Receiver<Arrived>) {
+        let (sender, arrived) = mpsc::channel(REQUESTS_MAX);
+        let opened = Opened { group, sender: sender.downgrade() };
+        self.groups.write().unwrap_or_else(PoisonError::into_inner).insert(group, sender);
+        (opened, arrived)
+    }
+
+    /// Does nothing if the inbox was opened for another raft since.
+    pub(crate) fn close(&self, Opened { group, sender }: Opened) {
+        let mut groups = self.groups.write().unwrap_or_else(PoisonError::into_inner);
+        let is_current = |own| groups.get(&group).is_some_and(|current| current.same_channel(&own));
+        if sender.upgrade().is_some_and(is_current) {
+            groups.remove(&group);
+        }
     }
 
     /// Sends a request to the task that serves it. Dropping the responder refuses the request.
@@ -129,9 +148,8 @@ impl PeerRequests for Inbox {
 
 /// Serves the requests for a group with this raft until the inbox is closed for the group, or opened for
 /// another raft.
-pub(crate) fn serve<V: Version, M: Member<V>>(inbox: &Arc<Inbox>, group: GroupId, member: M) {
-    let (sender, mut arrived) = mpsc::channel(REQUESTS_MAX);
-    inbox.groups.write().unwrap_or_else(PoisonError::into_inner).insert(group, sender);
+pub(crate) fn serve<V: Version, M: Member<V>>(inbox: &Arc<Inbox>, group: GroupId, member: M) -> Opened {
+    let (opened, mut arrived) = inbox.open(group);
     let server = Arc::new(Server {
         member,
         forwarded: Admission::new(),
@@ -154,6 +172,7 @@ pub(crate) fn serve<V: Version, M: Member<V>>(inbox: &Arc<Inbox>, group: GroupId
         server.answer_all::<V>(&AtomicUsize::new(0), next).await;
         server.is_closed.store(true, Ordering::Relaxed);
     });
+    opened
 }
 
 /// Reads a link, and serves its requests in the same task. Reading on another thread would cost two wake-ups
@@ -329,6 +348,17 @@ mod tests {
 
     use super::*;
     use crate::testing::Tested;
+
+    #[test]
+    fn a_raft_that_has_stopped_does_not_close_the_inbox_of_its_successor() {
+        let inbox = Inbox::new(None);
+        let (former, of_former) = inbox.open(GroupId(0));
+        let (successor, of_successor) = inbox.open(GroupId(0));
+        inbox.close(former);
+        assert!(of_former.is_closed() && !of_successor.is_closed());
+        inbox.close(successor);
+        assert!(of_successor.is_closed());
+    }
 
     #[tokio::test]
     async fn a_snapshot_ends_when_a_part_cannot_be_written() {
