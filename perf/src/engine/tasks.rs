@@ -105,8 +105,8 @@ struct Server {
     ready: VecDeque<Input>,
 }
 
-/// The best design by hand: the engine's task reads its sockets, and writes when it has no input even after a yield. Its writes
-/// wait while a peer does not read.
+/// The best design by hand: the engine's task reads its sockets, and writes when it has no more input. After several inputs
+/// it yields first, so that other clients join the write. Its writes wait while a peer does not read.
 pub(super) fn start_flushing(runtime: &Handle, sockets: Vec<Peer<std::net::TcpStream>>) -> Result<Network> {
     let mut connections = Vec::new();
     for Peer { id, at } in sockets {
@@ -123,7 +123,9 @@ impl Server {
         loop {
             poll_fn(|cx| self.poll_input(cx)).await?;
             let began = Instant::now();
+            let mut inputs = 0;
             while !self.ready.is_empty() {
+                inputs += self.ready.len();
                 for input in self.ready.drain(..) {
                     let send = |to, index| {
                         put_message(to, index, &mut self.connections[place_of(to)].unwritten);
@@ -133,7 +135,8 @@ impl Server {
                         return Ok(());
                     }
                 }
-                if self.connections.iter().any(|it| !it.unwritten.is_empty()) && began.elapsed() < ROUND_MAX {
+                let has_unwritten = self.connections.iter().any(|it| !it.unwritten.is_empty());
+                if inputs > 1 && has_unwritten && began.elapsed() < ROUND_MAX {
                     yield_now().await;
                     let _is_ready = poll_fn(|cx| Poll::Ready(self.poll_input(cx))).await?;
                 }
