@@ -67,7 +67,7 @@ pub enum Rule {
     LinkClosesInOrder,
     /// The echoes of a stopping member confirm no message.
     StoppingMemberConfirmsNothing,
-    /// The `message` link between engines has credits, and so is always read.
+    /// The urgent link between engines has credits, and so is always read.
     UrgentLinkHasCredits,
     /// A link that is not read closes when its peer is silent on the other one.
     HeldLinkFollowsSilence,

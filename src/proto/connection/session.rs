@@ -8,7 +8,7 @@ use crate::proto::link::credit::Grants;
 pub(crate) struct Session {
     /// `None` unless this is a link with credits.
     pub(crate) credits: Option<Credits>,
-    /// This is a `msgapp` link whose peer accepts compression.
+    /// This is a bulk link whose peer accepts compression.
     pub(crate) may_compress: bool,
     pub(crate) closing: Option<Closing>,
     /// The peer is stopping too, so its echoes confirm no message.

@@ -1,4 +1,4 @@
-//! Credits on the `message` link between two engines, so that this link is always read. See [the link protocol](crate::manual::link).
+//! Credits on the urgent link between two engines, so that this link is always read. See [the link protocol](crate::manual::link).
 //!
 //! Each of an engine's messages has a *cost*. The receiver grants a limit on the sum of all costs of the connection, and the sender
 //! begins a message only below that limit.

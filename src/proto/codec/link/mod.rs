@@ -57,10 +57,10 @@ pub const GROUPS: u64 = 1;
 /// A feature bit of a hello: the sender accepts the bytes of an engine, and no messages of group 0.
 pub const ENGINE: u64 = 2;
 
-/// A feature bit of a hello: the sender is an engine that grants and obeys credits on the `message` link.
+/// A feature bit of a hello: the sender is an engine that grants and obeys credits on the urgent link.
 pub const CREDITS: u64 = 4;
 
-/// A feature bit of a hello: the sender accepts compressed frames on the `msgapp` link, and compressed snapshots.
+/// A feature bit of a hello: the sender accepts compressed frames on the bulk link, and compressed snapshots.
 pub const DECOMPRESSES: u64 = 8;
 
 /// A flag of an opaque frame: the message has the priority of bulk data.
