@@ -114,6 +114,14 @@ impl ClusterId {
     }
 }
 
+/// The entries of a map in the order of their ids. All callers share the code that sorts ids.
+#[cfg(feature = "io")]
+pub(crate) fn in_order<T>(map: &rustc_hash::FxHashMap<MemberId, T>) -> impl Iterator<Item = (MemberId, &T)> {
+    let mut ids = Vec::from_iter(map.keys().copied());
+    ids.sort_unstable();
+    ids.into_iter().map(|id| (id, &map[&id]))
+}
+
 fn first_eight(hash: impl Into<[u8; 20]>) -> u64 {
     let [a, b, c, d, e, f, g, h, ..] = hash.into();
     u64::from_be_bytes([a, b, c, d, e, f, g, h])

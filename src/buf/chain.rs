@@ -7,7 +7,10 @@
 //! ```
 //!
 //! A block holds the bytes before *and* after a payload that is taken by reference, so segments refer to
-//! blocks by index. The last block is the one being filled.
+//! blocks by index. The last block is the one being filled. Its latest bytes are the tail, which is in no segment, so a chain of
+//! small messages has no segments at all.
+
+use std::ops::Range;
 
 use bytes::Bytes;
 use smallvec::SmallVec;
@@ -48,8 +51,8 @@ pub struct Chain {
     /// The block being filled; its index is the number of full blocks.
     filling: Block,
     segments: SmallVec<[Segment; INLINE_SEGMENTS]>,
-    /// The fill level of `filling`: everything after it is free.
-    at: usize,
+    /// The bytes of `filling` that follow all segments. Everything after them is free.
+    tail: Range<usize>,
     len: usize,
 }
 
@@ -69,42 +72,46 @@ impl Chain {
     /// If `count` exceeds the smallest pooled block.
     #[inline]
     pub fn spare(&mut self, pool: &Pool, busy: bool, count: usize) -> &mut [u8] {
-        if self.filling.len() - self.at < count {
+        if self.filling.len() - self.tail.end < count {
             self.grow(pool, busy, count);
         }
-        &mut self.filling[self.at..]
+        &mut self.filling[self.tail.end..]
     }
 
     #[cold]
     fn grow(&mut self, pool: &Pool, busy: bool, count: usize) {
         assert!(count <= FIRST_BLOCK_BYTES, "{count} bytes in one piece");
+        self.close_tail();
         let first = self.filling.is_empty() && !busy;
         let next = pool.take(if first { FIRST_BLOCK_BYTES } else { NEXT_BLOCK_BYTES });
         let full = std::mem::replace(&mut self.filling, next);
         if !full.is_empty() {
             self.blocks.push(full);
         }
-        self.at = 0;
+        self.tail = 0..0;
+    }
+
+    /// Turns the tail into a segment, so that another segment can follow it.
+    fn close_tail(&mut self) {
+        let Range { start, end } = self.tail;
+        if start < end {
+            self.segments.push(Segment::Inline { block: self.blocks.len(), start, end });
+            self.tail.start = end;
+        }
     }
 
     /// Marks the first `count` bytes of the last [`Chain::spare`] as written.
     #[inline]
     pub fn commit(&mut self, count: usize) {
-        let block = self.blocks.len();
-        let start = self.at;
-        self.at += count;
+        self.tail.end += count;
         self.len += count;
-        debug_assert!(self.at <= self.filling.len());
-        match self.segments.last_mut() {
-            Some(Segment::Inline { block: b, end, .. }) if *b == block && *end == start => *end = self.at,
-            _ if count == 0 => {}
-            _ => self.segments.push(Segment::Inline { block, start, end: self.at }),
-        }
+        debug_assert!(self.tail.end <= self.filling.len());
     }
 
     /// Appends a payload by reference.
     pub fn push_payload(&mut self, payload: Bytes) {
         if !payload.is_empty() {
+            self.close_tail();
             self.len += payload.len();
             self.segments.push(Segment::Payload(payload));
         }
@@ -113,7 +120,7 @@ impl Chain {
     /// Reserves `count` bytes that [`Chain::patch`] fills in later.
     pub fn reserve(&mut self, pool: &Pool, busy: bool, count: usize) -> Mark {
         self.spare(pool, busy, count);
-        let mark = Mark { block: self.blocks.len(), at: self.at };
+        let mark = Mark { block: self.blocks.len(), at: self.tail.end };
         self.commit(count);
         mark
     }
@@ -136,11 +143,13 @@ impl Chain {
 
     /// The bytes as slices, none of which is empty.
     pub fn slices(&self) -> impl ExactSizeIterator<Item = &[u8]> {
-        self.segments.iter().map(|segment| match segment {
-            Segment::Inline { block, start, end } => {
+        let count = self.segments.len() + usize::from(!self.tail.is_empty());
+        (0..count).map(|index| match self.segments.get(index) {
+            None => &self.filling[self.tail.clone()],
+            Some(Segment::Inline { block, start, end }) => {
                 &self.blocks.get(*block).unwrap_or(&self.filling)[*start..*end]
             }
-            Segment::Payload(payload) => payload,
+            Some(Segment::Payload(payload)) => payload,
         })
     }
 
@@ -151,6 +160,7 @@ impl Chain {
     /// If `count` exceeds [`Chain::len`].
     pub fn advance(&mut self, count: usize) {
         assert!(count <= self.len, "cannot write {count} of {} bytes", self.len);
+        self.close_tail();
         self.len -= count;
         let mut left = count;
         let mut done = 0;
@@ -167,8 +177,17 @@ impl Chain {
     }
 
     /// Discards all bytes, and keeps the last block for reuse.
+    #[inline]
     pub fn clear(&mut self) {
-        (self.at, self.len) = (0, 0);
+        self.tail = 0..0;
+        self.len = 0;
+        if !self.segments.is_empty() || !self.blocks.is_empty() {
+            self.drop_segments();
+        }
+    }
+
+    #[inline(never)]
+    fn drop_segments(&mut self) {
         self.blocks.clear();
         // Empty the list before payloads are dropped, because the application's destructors may panic.
         drop(self.segments.drain(..));

@@ -11,7 +11,7 @@ use super::number::Counter;
 use super::peer::PeerMetrics;
 use super::traffic::{Compressed, Flushes, REASONS, Server};
 use crate::event::RejectReason;
-use crate::id::MemberId;
+use crate::id::{MemberId, in_order};
 use crate::proto::codec::StreamKind;
 use crate::sync::RwLock;
 
@@ -127,10 +127,11 @@ impl Metrics {
     /// Returns all metrics with their label values: first the ids, in order, then the special labels.
     fn labels(&self) -> Vec<(String, Arc<PeerMetrics>)> {
         let ids = self.ids.read();
-        let mut named: Vec<_> = ids.iter().map(|(id, known)| (id, &known.metrics)).collect();
-        named.push((&MemberId(0), &self.id_zero));
-        named.sort_by_key(|(id, _)| **id);
-        let named = named.into_iter().map(|(id, metrics)| (id.to_string(), Arc::clone(metrics)));
+        let named = in_order(&ids).map(|(id, known)| (id, &known.metrics));
+        let named = [(MemberId(0), &self.id_zero)]
+            .into_iter()
+            .chain(named)
+            .map(|(id, metrics)| (id.to_string(), Arc::clone(metrics)));
         let others = [
             ("other", &self.other),
             ("address", &self.address),
@@ -178,8 +179,7 @@ impl Metrics {
     fn compression(&self, families: &mut Families, local: MemberId) {
         let ids = self.ids.read();
         let mut peers =
-            Vec::from_iter(ids.iter().map(|(id, known)| (id.to_string(), known.compressed.get())));
-        peers.sort();
+            Vec::from_iter(in_order(&ids).map(|(id, known)| (id.to_string(), known.compressed.get())));
         peers.push(("other".to_owned(), self.compressed_to_other.get()));
         peers.retain(|(_, [before, _])| *before > 0);
         let counters = [

@@ -5,7 +5,7 @@
 //!   kernel -----> read --received--> decoder --handed over--> application   receiver
 //! ```
 //!
-//! A batch is recorded with one addition. A busy stream times only a sample of its batches.
+//! A busy stream times only a sample of its batches. It records the messages between two samples with one addition, within 100 ms.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -69,7 +69,9 @@ impl Stages {
     /// Records a number of messages that took this long.
     #[inline]
     pub fn record(&self, stage: Stage, took: Duration, messages: usize) {
-        self.0[stage as usize][bucket(took)].fetch_add(messages as u64, Ordering::Relaxed);
+        if messages > 0 {
+            self.0[stage as usize][bucket(took)].fetch_add(messages as u64, Ordering::Relaxed);
+        }
     }
 
     /// Iterates over the recorded durations, ascending and rounded to their bucket, with their number of messages.

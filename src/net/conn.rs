@@ -196,35 +196,32 @@ impl Conn {
     }
 
     /// Reads into `range` of `block`; 0 bytes mean EOF.
-    pub(crate) async fn read(&mut self, block: Block, range: Range<usize>) -> (io::Result<usize>, Block) {
-        if self.socket.opener.borrow().is_some() {
+    pub(crate) async fn read(&mut self, block: &mut Block, range: Range<usize>) -> io::Result<usize> {
+        if self.is_secure() {
             // Boxed, so that plain connections reserve no memory for it.
-            return Box::pin(self.read_secure(block, range)).await;
+            return Box::pin(self.read_secure(&mut block[range])).await;
         }
-        // Not `Core::operation`, which would double the size of this future, and every idle connection holds
-        // one.
-        let operation = self.core.begin_operation();
-        let output = self.stream.read(block, range).await;
-        operation.complete();
-        output
+        self.stream.read(&self.core, block, range).await
     }
 
-    async fn read_secure(&self, mut block: Block, range: Range<usize>) -> (io::Result<usize>, Block) {
+    fn is_secure(&self) -> bool {
+        self.socket.opener.borrow().is_some()
+    }
+
+    async fn read_secure(&self, buffer: &mut [u8]) -> io::Result<usize> {
         loop {
-            let received = self.socket.receive_now(&mut block[range.clone()]);
-            if !received.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock) {
-                return (received, block);
+            match self.socket.receive_now(buffer) {
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+                received => return received,
             }
-            if let Err(error) = self.core.operation(self.stream.readable()).await {
-                return (Err(error), block);
-            }
+            self.core.operation(self.stream.readable()).await?;
         }
     }
 
     /// Writes as much of the chain as the kernel accepts, without encrypting it. The next call has to continue with
     /// the rest.
     pub(crate) async fn write(&mut self, chain: Box<Chain>) -> (io::Result<usize>, Box<Chain>) {
-        let operation = self.core.begin_operation(); // as in [`Conn::read`]
+        let operation = self.core.begin_operation(); // as in `Stream::read`
         let (mut result, chain) = self.stream.write(chain).await;
         operation.complete();
         if matches!(result, Ok(0)) {

@@ -18,10 +18,9 @@ pub(crate) enum NoHead {
 impl Conn {
     /// Appends the next received bytes to `received`; 0 bytes mean EOF.
     pub(crate) async fn read_more(&mut self, received: &mut Vec<u8>) -> io::Result<usize> {
-        let block = self.pool().take(BLOCK_BYTES[0]);
+        let mut block = self.pool().take(BLOCK_BYTES[0]);
         let range = 0..block.len();
-        let (result, block) = self.read(block, range).await;
-        let count = result?;
+        let count = self.read(&mut block, range).await?;
         received.extend_from_slice(&block[..count]);
         Ok(count)
     }

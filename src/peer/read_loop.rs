@@ -50,7 +50,8 @@ pub(super) struct ReadLoop {
 
 /// What follows the decoding of the received bytes.
 enum Next {
-    Read(Block, Range<usize>),
+    /// This part of the lent block takes the next bytes.
+    Read(Range<usize>),
     /// The rest is decoded when the application has taken its messages, and other tasks have run.
     Pause,
     WaitForRoom,
@@ -172,7 +173,7 @@ impl ReadLoop {
         self.timed_out.set(None);
         peer.note_reading(self.kind);
 
-        let ended = peer.transport.core.guarded(self.read_loop(&mut from, &inlet)).await;
+        let ended = peer.transport.core.guarded(Box::pin(self.read_loop(&mut from, &inlet))).await;
         let ended = ended.and_then(|Err(error)| self.timed_out.take().or(error));
 
         self.connection.replace(None);
@@ -201,16 +202,20 @@ impl ReadLoop {
         self.offers.with_delivery(|_| ());
         // Messages of the last connection may still wait, and each new connection would add to them.
         self.wait_for_application(from, inlet).await?;
-        let mut next =
-            if self.should_invite(inlet, 0) { Next::Invite } else { self.decode(from, inlet, None)? };
+        let mut lent = Block::default();
+        let mut next = if self.should_invite(inlet, 0) {
+            Next::Invite
+        } else {
+            self.decode(from, inlet, &mut lent, None)?
+        };
         loop {
             let mut read = None;
             match next {
-                Next::Read(block, range) => {
+                Next::Read(range) => {
                     let room = range.len();
-                    let (count, block) =
-                        from.conn.read_stream(self.kind == StreamKind::Msgapp, block, range).await;
-                    read = Some((block, count.map_err(|error| ReadError::Connection(error.kind()))?, room));
+                    let count =
+                        from.conn.read_stream(self.kind == StreamKind::Msgapp, &mut lent, range).await;
+                    read = Some((count.map_err(|error| ReadError::Connection(error.kind()))?, room));
                 }
                 Next::Pause => {
                     self.wait_for_application(from, inlet).await?;
@@ -219,24 +224,25 @@ impl ReadLoop {
                 Next::WaitForRoom => self.wait_for_room(from, inlet).await?,
                 Next::Invite => Box::pin(self.let_application_read(from, inlet)).await?,
             }
-            next = self.decode(from, inlet, read)?;
+            next = self.decode(from, inlet, &mut lent, read)?;
         }
     }
 
-    /// Decodes and delivers the received bytes, until the application leaves a message. `read` has the block of a read, the number
-    /// of its new bytes, and the number that it had room for.
+    /// Decodes and delivers the received bytes, until the application leaves a message. `read` has the number of bytes that a read
+    /// has put into `lent`, and the number that it had room for.
     #[inline]
     fn decode(
         &self,
         from: &mut Established,
         inlet: &Inlet,
-        read: Option<(Block, usize, usize)>,
+        lent: &mut Block,
+        read: Option<(usize, usize)>,
     ) -> Result<Next, ReadError> {
         let context = &self.peer.transport;
         let now = context.core.now();
         let receiver = &mut inlet.state.lock().receiver;
-        if let Some((block, count, room)) = read {
-            receiver.decoder.begin_read(now, block, count)?;
+        if let Some((count, room)) = read {
+            receiver.decoder.begin_read(now, std::mem::take(lent), count)?;
             self.offers.handle_read(self.kind, now, count, count < room);
         }
         // All streams of a transport share one batch on a core: it is empty again before another task runs.
@@ -257,7 +263,8 @@ impl ReadLoop {
             return Ok(Next::Invite);
         }
         let (block, range) = receiver.decoder.lend();
-        Ok(Next::Read(block, range))
+        *lent = block;
+        Ok(Next::Read(range))
     }
 
     /// An engine reads whenever it is present, and a `LinkRuntime` when the link comes up and after each heartbeat.

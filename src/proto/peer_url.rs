@@ -153,10 +153,14 @@ impl PeerUrls {
             }
             urls.push(PeerUrl::parse(text.as_ref())?);
         }
+        Self::sorted(urls)
+    }
+
+    fn sorted(mut urls: Vec<PeerUrl>) -> Result<Self, PeerUrlError> {
         if urls.is_empty() {
             return Err(PeerUrlError::Empty);
         }
-        urls.sort_by(|a, b| a.text.cmp(&b.text));
+        urls.sort_unstable_by(|a, b| a.text.cmp(&b.text));
         Ok(Self(urls.into()))
     }
 

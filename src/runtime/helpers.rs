@@ -52,8 +52,12 @@ impl Helpers {
 
     /// Queues a job for a helper thread. If there is none and none can be started, the job is dropped.
     pub(crate) fn run(&self, job: impl FnOnce() + Send + 'static) -> io::Result<()> {
+        self.run_boxed(Box::new(job))
+    }
+
+    fn run_boxed(&self, job: Job) -> io::Result<()> {
         let mut state = self.shared.state.lock();
-        state.jobs.push_back(Box::new(job));
+        state.jobs.push_back(job);
         if state.idle >= state.jobs.len() || state.threads >= self.threads_max {
             self.shared.work.notify_one();
             return Ok(());

@@ -8,6 +8,7 @@
 //! - Leaving silent sockets to the ring adds 21 % to the rate in `rtt --followers 4 --spin 10ms`.
 
 use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
 use std::future::{Future, poll_fn};
 use std::task::{Poll, Waker};
 
@@ -17,7 +18,7 @@ const POLLERS_MAX: usize = 8;
 /// Tasks that run once per round, such as readers that poll their socket.
 #[derive(Default)]
 pub(crate) struct Pollers {
-    waiting: RefCell<Vec<Waker>>,
+    waiting: RefCell<VecDeque<Waker>>,
     rounds: Cell<u64>,
 }
 
@@ -35,7 +36,7 @@ impl Pollers {
                 return Poll::Ready(());
             }
             if !std::mem::replace(&mut is_waiting, true) {
-                self.waiting.borrow_mut().push(cx.waker().clone());
+                self.waiting.borrow_mut().push_back(cx.waker().clone());
             }
             Poll::Pending
         })
@@ -52,7 +53,7 @@ impl Pollers {
     fn wake_waiting(&self) {
         let mut waiting = self.waiting.borrow_mut();
         self.rounds.set(self.rounds.get() + 1);
-        for poller in waiting.drain(..) {
+        while let Some(poller) = waiting.pop_front() {
             poller.wake();
         }
     }

@@ -26,6 +26,19 @@ impl AppendHead {
         message.commit = Some(self.commit);
     }
 
+    /// Unsets the fields that [`AppendHead::put`] does not overwrite, except for the entries.
+    #[inline]
+    pub(super) fn clear_other_fields(message: &mut Message) {
+        message.snapshot = None;
+        message.reject = None;
+        message.reject_hint = None;
+        message.context = None;
+        message.vote = None;
+        if message.responses.capacity() > 0 {
+            message.responses = Vec::new();
+        }
+    }
+
     /// The commit index of `message`, if all other fields are as after [`AppendHead::put`]. An explicit zero
     /// would be equivalent to an unset field, but a busy leader does not send it.
     ///

@@ -69,7 +69,7 @@ impl Batch {
         if self.keeps_frames_apart {
             self.frames.push(frame);
         } else {
-            *self.push_default() = frame.wrap(members);
+            *self.push_any() = frame.wrap(members);
         }
     }
 
@@ -87,10 +87,10 @@ impl Batch {
         self.push_frame(frame, members);
     }
 
-    /// Appends a message with default values, to be filled in place.
-    pub(super) fn push_default(&mut self) -> &mut Message {
+    /// Appends a message of any type, to be filled in place. The caller overwrites the fields of a spare message.
+    #[inline]
+    pub(super) fn push_any(&mut self) -> &mut Message {
         self.is_mixed = true;
-        self.messages.truncate(self.len);
         self.push()
     }
 
@@ -148,9 +148,8 @@ impl Batch {
     /// Marks the messages as no longer needed, when the next messages will overwrite them soon.
     pub fn reuse(&mut self) {
         self.was_used |= self.len > 0;
-        if self.is_mixed {
-            self.messages.clear();
-            self.is_mixed = false;
+        if std::mem::take(&mut self.is_mixed) {
+            self.messages[..self.len].iter_mut().for_each(AppendHead::clear_other_fields);
         }
         self.with_data = self.with_data.max(self.len).min(self.messages.len());
         self.len = 0;
@@ -316,16 +315,42 @@ mod tests {
     }
 
     #[test]
-    fn long_entry_lists_and_other_messages_are_not_reused() {
+    fn long_entry_lists_are_not_reused() {
         let mut batch = Batch::default();
         let (mut decoder, bytes, _) = stream(&[SPARE_ENTRIES_MAX as u64, SPARE_ENTRIES_MAX as u64 + 1]);
         decoder.decode_to(&bytes, &mut batch).expect("our own");
         batch.recycle();
         let kept: Vec<_> = batch.messages.iter().map(|message| message.entries.capacity()).collect();
         assert_eq!(kept, [SPARE_ENTRIES_MAX, 0]);
-        batch.push_default().vote = Some(1);
-        batch.recycle();
-        assert!(batch.messages.is_empty());
+    }
+
+    #[test]
+    fn no_field_of_a_message_shows_in_the_one_that_overwrites_it() {
+        let full = Message {
+            snapshot: Some(Box::default()),
+            reject: Some(true),
+            reject_hint: Some(4),
+            context: Some(vec![1].into()),
+            vote: Some(5),
+            responses: vec![append(6, 0)],
+            ..append(7, 2)
+        };
+        let mut batch = Batch::default();
+        let mut overwrite = |message: &Message| {
+            let mut sink = VecSink::default();
+            Encoder::Message(Dialect::V3_7).encode(message, &mut sink);
+            let mut decoder =
+                Decoder::new(StreamKind::Message, MemberId(1), MemberId(2), FrameLimits::default());
+            decoder.decode_to(&sink.bytes.into(), &mut batch).expect("our own");
+            assert_eq!(*batch, *std::slice::from_ref(message));
+            batch.reuse();
+        };
+        for message in [&full, &Message { to: Some(1), ..Message::default() }, &append(8, 1), &full] {
+            overwrite(message);
+        }
+        let (mut decoder, bytes, messages) = stream(&[1]);
+        decoder.decode_to(&bytes, &mut batch).expect("our own");
+        assert_eq!(*batch, messages);
     }
 
     #[test]

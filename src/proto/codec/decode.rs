@@ -28,7 +28,7 @@ pub fn decode_bare_message(bytes: &Bytes, limits: &FrameLimits) -> Result<Messag
     Ok(message)
 }
 
-/// Decodes the message in `bytes[range]` into `message`, which must have default values.
+/// Decodes the message in `bytes[range]` into `message`, which must have no responses. All other fields are overwritten.
 ///
 /// Messages and entries are decoded in place, because moving them causes a store-forwarding stall: a result
 /// is stored word by word and loaded again as vectors before the stores have retired.
@@ -91,7 +91,7 @@ fn message_in_order(
     message.term = cursor.scalar(key::TERM)?;
     message.log_term = cursor.scalar(key::LOG_TERM)?;
     message.index = cursor.scalar(key::INDEX)?;
-    message.entries = entries_in_order(bytes, &mut cursor, limits)?;
+    entries_in_order(&mut message.entries, bytes, &mut cursor, limits)?;
     message.commit = cursor.scalar(key::COMMIT)?;
     message.snapshot = blank_snapshot(bytes, &mut cursor)?;
     message.reject = cursor.scalar(key::REJECT)?.map(|bits| bits != 0);
@@ -102,12 +102,14 @@ fn message_in_order(
 }
 
 fn entries_in_order(
+    entries: &mut Vec<Entry>,
     bytes: &Bytes,
     cursor: &mut Cursor<'_>,
     limits: &FrameLimits,
-) -> Result<Vec<Entry>, Unusual> {
+) -> Result<(), Unusual> {
+    entries.clear();
     if !cursor.next_is(key::ENTRIES) {
-        return Ok(Vec::new());
+        return Ok(());
     }
     // Counts the entries first, so that the vector is allocated once with the exact size.
     let mut hops = *cursor;
@@ -118,11 +120,11 @@ fn entries_in_order(
     if count > limits.entries_max {
         return Err(Unusual);
     }
-    let mut entries = Vec::with_capacity(count);
+    entries.reserve_exact(count);
     while let Some(range) = cursor.delimited(key::ENTRIES)? {
-        entry_in_order(&mut entries, bytes, range)?;
+        entry_in_order(entries, bytes, range)?;
     }
-    Ok(entries)
+    Ok(())
 }
 
 /// The blank snapshot that etcd 3.4 and 3.5 put into every message, byte for byte; prost decodes any other.

@@ -93,7 +93,7 @@ impl<'a> Decoding<'a> {
         limits: &FrameLimits,
     ) -> Result<(), DecodeError> {
         self.done.message_bytes += range.len();
-        let result = decode_message(self.out.push_default(), self.bytes, range, limits);
+        let result = decode_message(self.out.push_any(), self.bytes, range, limits);
         if result.is_err() {
             self.out.pop();
         }

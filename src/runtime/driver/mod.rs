@@ -44,6 +44,8 @@ pub(crate) fn build(
     ring::build(entries).map(Into::into)
 }
 
+pub(crate) type BoxedTask = std::pin::Pin<Box<dyn Future<Output = ()>>>;
+
 pub(crate) type Task = monoio::task::JoinHandle<()>;
 
 /// Starts a task on the current core, without a guard: it must not panic.

@@ -16,10 +16,9 @@ use super::rent::{Gather, ReadSpace, Single};
 use super::stand_in::StandIn;
 use super::{Socket, SocketView};
 use crate::buf::{Block, Chain};
-#[cfg(feature = "test-support")]
 use crate::runtime::core::Core;
 
-/// A socket of one core. Each operation must be awaited until it completes: pass it to `Core::operation`.
+/// A socket of one core. Each operation must be awaited until it completes: pass it to `Core::operation`, as `read` does itself.
 pub(crate) struct Stream {
     descriptor: Descriptor,
     socket: Driven,
@@ -98,20 +97,29 @@ impl Stream {
         }
     }
 
-    /// Reads into `range` of `block`; 0 bytes mean the end of the stream.
-    pub(crate) async fn read(&mut self, block: Block, range: Range<usize>) -> (io::Result<usize>, Block) {
-        match &mut self.socket {
+    /// Reads into `range` of `block`, which the kernel owns meanwhile; 0 bytes mean the end of the stream.
+    pub(crate) async fn read(
+        &mut self,
+        core: &Core,
+        block: &mut Block,
+        range: Range<usize>,
+    ) -> io::Result<usize> {
+        // `Core::operation` would double the size of this future, and every idle connection holds one.
+        let operation = core.begin_operation();
+        let result = match &mut self.socket {
             Driven::ByKernel(socket, _) => {
-                let (result, space) = socket.read(ReadSpace::new(block, range)).await;
-                (result, space.block)
+                let (result, space) = socket.read(ReadSpace::new(std::mem::take(block), range)).await;
+                *block = space.block;
+                result
             }
             #[cfg(feature = "test-support")]
             Driven::BySimulator(socket) => {
-                let mut block = block;
                 let ready = socket.ready(|it, cx| it.poll_readable(cx)).await;
-                (ready.and_then(|()| socket.view().receive(&mut block[range], false)), block)
+                ready.and_then(|()| socket.view().receive(&mut block[range], false))
             }
-        }
+        };
+        operation.complete();
+        result
     }
 
     /// Writes as much of the chain as the kernel accepts. The chain is boxed, because each layer of futures

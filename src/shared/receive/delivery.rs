@@ -42,6 +42,8 @@ pub(crate) struct Delivery {
     /// It chooses among the calls of `process_ref`.
     sampler: Sampler,
     last_sample: Duration,
+    /// The messages that count with that time, and are not recorded yet.
+    lent: usize,
 }
 
 /// The stream to which a Raft message belongs that has arrived on this link.
@@ -68,6 +70,7 @@ impl Delivery {
             needs_offer: false,
             sampler: Sampler::default(),
             last_sample: Duration::ZERO,
+            lent: 0,
         }
     }
 
@@ -345,6 +348,7 @@ impl Delivery {
 
     /// No more messages will arrive on this stream: reports those that wait as rejected.
     pub(crate) fn end(&mut self, kind: StreamKind) {
+        self.record_lent();
         let held_back = self.peer.faults.drain(MessagePath::of(kind));
         self.reject(held_back.iter().collect(), RejectReason::Injected);
         let left = self.lists.drain(kind);
@@ -363,13 +367,20 @@ impl Delivery {
     fn count_lent(&mut self, messages: usize, decoded_at: Instant) {
         count_call(self.core.as_deref(), messages);
         if self.sampler.is_due() {
+            self.record_lent();
             self.last_sample = clock::now().saturating_duration_since(decoded_at);
         }
         self.sampler.advance();
-        self.peer.core.stages.record(Stage::HandedOver, self.last_sample, messages);
+        self.lent += messages;
+    }
+
+    #[cold]
+    fn record_lent(&mut self) {
+        self.peer.core.stages.record(Stage::HandedOver, self.last_sample, mem::take(&mut self.lent));
     }
 
     pub(crate) fn tick(&mut self) {
+        self.record_lent();
         self.sampler.tick();
     }
 

@@ -255,9 +255,7 @@ impl Receiver {
         if bytes > 0 {
             self.peer.metrics.received_bytes.add(bytes);
         }
-        if singles > 0 {
-            self.peer.core.stages.record(Stage::Received, Duration::ZERO, singles);
-        }
+        self.peer.core.stages.record(Stage::Received, Duration::ZERO, singles);
         if appends > 0 {
             self.transport.metrics.server.received().add_at(clock::now(), appends, append_bytes);
         }

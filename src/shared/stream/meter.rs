@@ -1,6 +1,7 @@
 //! The send counters of one stream. They are updated under the encoder's lock, and the peer's tick adds them
 //! to the metrics, which all cores share.
 
+use std::mem::take;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -31,11 +32,21 @@ pub(super) struct Meter {
     encoded_at: Option<Instant>,
     /// When the write in flight began, if it is timed.
     began: Option<Instant>,
-    /// How long the last timed write has waited after encoding, and how long it has taken.
-    encoded: Duration,
-    written: Duration,
+    sample: Sample,
     /// Not in the metrics yet.
     sent: Sent,
+}
+
+/// The times of the last timed write, and the messages that count with them and are not recorded yet.
+#[derive(Debug, Default)]
+struct Sample {
+    /// How long that write has waited after encoding.
+    encoded: Duration,
+    encoded_messages: usize,
+    /// How long that write has taken.
+    written: Duration,
+    written_messages: usize,
+    appends: u64,
 }
 
 #[derive(Debug, Default)]
@@ -54,8 +65,7 @@ impl Meter {
             kind,
             encoded_at: None,
             began: None,
-            encoded: Duration::ZERO,
-            written: Duration::ZERO,
+            sample: Sample::default(),
             sampler: Sampler::default(),
             sent: Sent::default(),
         }
@@ -82,25 +92,38 @@ impl Meter {
         self.sent.bytes += flushed.bytes;
         self.sent.flushes.add(flushed.reason as usize, messages);
         if self.sampler.is_due() {
-            let now = *self.began.insert(clock::now());
-            self.encoded = now.saturating_duration_since(self.encoded_at.take().unwrap_or(now));
+            self.begin_sample();
         }
         self.sampler.advance();
-        self.meters.stages.record(Stage::Encoded, self.encoded, messages);
+        self.sample.encoded_messages += messages;
+    }
+
+    #[cold]
+    fn begin_sample(&mut self) {
+        self.record_sample();
+        let now = *self.began.insert(clock::now());
+        self.sample.encoded = now.saturating_duration_since(self.encoded_at.take().unwrap_or(now));
+    }
+
+    fn record_sample(&mut self) {
+        let Self { meters, sample, .. } = self;
+        meters.stages.record(Stage::Encoded, sample.encoded, take(&mut sample.encoded_messages));
+        meters.stages.record(Stage::Written, sample.written, take(&mut sample.written_messages));
+        let appends = take(&mut sample.appends);
+        self.sent.appends += appends;
+        if self.kind == StreamKind::Msgapp {
+            self.sent.follower.success(appends, sample.encoded + sample.written);
+        }
     }
 
     /// The kernel has accepted all of `flushed`.
     #[inline]
     pub(super) fn written(&mut self, flushed: &Flushed) {
         if let Some(began) = self.began.take() {
-            self.written = clock::now().saturating_duration_since(began);
+            self.sample.written = clock::now().saturating_duration_since(began);
         }
-        self.meters.stages.record(Stage::Written, self.written, flushed.messages.total());
-        let appends = flushed.messages.get(MessageClass::Append) as u64;
-        if appends > 0 && self.kind == StreamKind::Msgapp {
-            self.sent.follower.success(appends, self.encoded + self.written);
-        }
-        self.sent.appends += appends;
+        self.sample.written_messages += flushed.messages.total();
+        self.sample.appends += flushed.messages.get(MessageClass::Append) as u64;
         self.sent.append_bytes += flushed.append_bytes;
     }
 
@@ -124,7 +147,8 @@ impl Meter {
     }
 
     fn publish(&mut self) {
-        let Sent { bytes, flushes, appends, append_bytes, follower } = std::mem::take(&mut self.sent);
+        self.record_sample();
+        let Sent { bytes, flushes, appends, append_bytes, follower } = take(&mut self.sent);
         if bytes > 0 {
             self.meters.peer.sent_bytes.add(bytes);
             self.meters.transport.flushes(self.kind).add_all(&flushes);

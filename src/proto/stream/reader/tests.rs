@@ -239,6 +239,20 @@ fn frames_before_an_error_are_delivered() {
 }
 
 #[test]
+fn an_invalid_chunk_ends_the_stream_at_any_byte_of_a_frame() {
+    let now = Instant::now();
+    for kind in StreamKind::ALL {
+        let frame = frames(kind, &[append(1, &[3])]).concat();
+        for cut in 1..=frame.len() {
+            let wire = [format!("{cut:x}\r\n").as_bytes(), &frame[..cut], b"x"].concat();
+            let mut reader = reader(kind, Framing::Chunked, &wire, now);
+            let error = (0..3).find_map(|_| reader.decode_step(now, &mut Batch::default()).err());
+            assert!(matches!(error, Some(ReadError::Body(_))), "{kind:?} after {cut} bytes: {error:?}");
+        }
+    }
+}
+
+#[test]
 fn a_frame_over_the_limit_is_rejected_at_its_length() {
     let now = Instant::now();
     let mut reader = reader(StreamKind::Message, Framing::UntilClose, b"", now);
