@@ -1,7 +1,7 @@
 #!/bin/sh
 # Builds and runs raftring-perf.
 #
-#   perf/run.sh                        an overview on one screen, beside plain TCP (2 minutes after the build);
+#   perf/run.sh                        an overview on one screen, beside plain TCP (2 to 3 minutes after the build);
 #                                      `--details` adds two latencies and all tables
 #   perf/run.sh --lto ...              any of these with link-time optimisation
 #   perf/run.sh --quick                a short comparison, within three minutes after the build; too few rounds to rank

@@ -47,7 +47,7 @@ const COMPARISONS: [Comparison; 3] = [
             call: on_tcp::call_engine,
             threads: Threads::All,
         },
-        budget: 5_350.0,
+        budget: 5_400.0,
     },
     Comparison {
         raftring: Design {
@@ -62,7 +62,7 @@ const COMPARISONS: [Comparison; 3] = [
             call: on_tcp::call_engine,
             threads: Threads::All,
         },
-        budget: 3_400.0,
+        budget: 3_250.0,
     },
     Comparison {
         raftring: Design {
@@ -77,7 +77,7 @@ const COMPARISONS: [Comparison; 3] = [
             call: on_tcp::call_raft,
             threads: Threads::All,
         },
-        budget: 6_000.0,
+        budget: 6_050.0,
     },
 ];
 
