@@ -1,5 +1,6 @@
 //! An application that checks received messages and can be made to fail, once or for a while.
 
+use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
@@ -8,7 +9,12 @@ use raftring::{Direction, Event, MemberId, Origin, Raft, SnapshotStatus, StreamK
 
 use super::ledger::Ledger;
 
+/// So many events are kept for the message of a failure.
+const EVENTS_MAX: usize = 40;
+
 pub(crate) struct Application {
+    /// The last events, without those of single messages.
+    pub(crate) events: Mutex<VecDeque<String>>,
     ledger: Mutex<Ledger>,
     /// If set, the next batch causes a panic.
     pub(crate) panic_next: AtomicBool,
@@ -25,6 +31,7 @@ pub(crate) struct Application {
 impl Application {
     pub(crate) fn new(id: u64) -> Arc<Self> {
         Arc::new(Self {
+            events: Mutex::default(),
             ledger: Mutex::new(Ledger::of(id)),
             panic_next: AtomicBool::new(false),
             leave_next: AtomicBool::new(false),
@@ -40,6 +47,13 @@ impl Application {
 
     /// The observer: a stream that comes up is a new connection.
     pub(crate) fn observe(&self, event: &Event) {
+        if !matches!(event, Event::Dropped { .. } | Event::Rejected { .. }) {
+            let mut events = self.events.lock().expect("no panic");
+            if events.len() == EVENTS_MAX {
+                events.pop_front();
+            }
+            events.push_back(event.to_string());
+        }
         if let Event::StreamUp { peer, kind, direction: Direction::Reader } = event {
             let via = match kind {
                 StreamKind::Msgapp => Via::Msgapp,

@@ -58,6 +58,13 @@ impl Member {
         self.transport().add_peer(other.id, [other.url()]).expect("a valid peer");
     }
 
+    /// Its view of another member, and its last events.
+    pub(crate) fn describe(&self, other: &Self) -> String {
+        let stats = self.transport().peer_stats(other.id);
+        let events = self.application.events.lock().expect("no panic");
+        format!("member {}: {stats:?}\n{events:#?}", self.id)
+    }
+
     pub(crate) fn stop(&self) {
         assert!(self.transport().stop().wait(TIMEOUT), "member {} stops", self.id);
     }

@@ -26,7 +26,7 @@ use load::{Class, Load};
 use member::{MEMBERS, Member, TIMEOUT};
 use raftring::buf::BLOCK_BYTES;
 use raftring::{CoreStats, Cores, CoresConfig};
-use raftring_testkit::wait_within;
+use raftring_testkit::{wait_until, wait_within};
 
 /// Memory that the system allocator may retain after the load.
 const RESIDENT_TOLERANCE_BYTES: usize = 16 << 20;
@@ -76,8 +76,20 @@ fn counts(members: &[Arc<Member>]) -> Vec<u64> {
 /// Waits until more messages of each class have arrived over each link.
 fn wait_for_flow(members: &[Arc<Member>]) {
     let before = counts(members);
-    wait_within(TIMEOUT, "messages flow on every link and stream", || {
-        counts(members).iter().zip(&before).all(|(now, before)| now > before)
+    let deadline = Instant::now() + TIMEOUT;
+    wait_until("messages flow on every link and stream", || {
+        let all = pairs(members).flat_map(|(to, from)| Class::ALL.map(|class| (from, to, class)));
+        let stalled = all.zip(counts(members)).zip(&before).find(|((_, now), before)| now <= *before);
+        let Some((((from, to, class), _), _)) = stalled else { return true };
+        assert!(
+            Instant::now() < deadline,
+            "no {class:?} flows from {} to {}\n{}\n{}",
+            from.id,
+            to.id,
+            from.describe(to),
+            to.describe(from)
+        );
+        false
     });
 }
 

@@ -142,6 +142,8 @@ impl State {
         }
         for link in self.live_links() {
             link.cut.store(true, Ordering::Relaxed);
+            // A write to a member that has closed with a full window would block for a minute.
+            link.ends.iter().for_each(|end| _ = end.shutdown(Shutdown::Both));
         }
         for thread in threads {
             let _ = thread.join();
