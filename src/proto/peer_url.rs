@@ -61,11 +61,14 @@ pub enum PeerUrlError {
     #[error("the peer URL \"{0}\" must begin with http://, https://, unix:// or unixs://")]
     Scheme(String),
     /// Not `host:port`.
-    #[error("the peer URL \"{0}\" must name host and port, like http://10.0.0.1:2380")]
+    #[error("the peer URL \"{0}\" must name host and port (1 to 65535), like http://10.0.0.1:2380")]
     HostPort(String),
     /// Something follows the port: a path, even a single `/`, a query or a fragment.
     #[error("the peer URL \"{0}\" must end after the port: remove the path, even a single /")]
     Path(String),
+    /// A comma or a space follows the port.
+    #[error("\"{0}\" is a list: split it, and give one peer URL at a time")]
+    List(String),
 }
 
 /// A valid URL that needs further settings.
@@ -92,6 +95,9 @@ impl PeerUrl {
             |kind: fn(String) -> PeerUrlError| kind(without_password(text).escape_debug().to_string());
         let parts = text.split_once("://").and_then(|(scheme, rest)| Some((Scheme::parse(scheme)?, rest)));
         let (scheme, rest) = parts.ok_or_else(|| error(PeerUrlError::Scheme))?;
+        if !scheme.is_unix() && is_list(rest) {
+            return Err(error(PeerUrlError::List));
+        }
         if !scheme.is_unix() && rest.contains(['/', '?', '#']) {
             return Err(error(PeerUrlError::Path));
         }
@@ -228,6 +234,10 @@ impl fmt::Display for Scheme {
     }
 }
 
+fn is_list(text: &str) -> bool {
+    text.split_once([',', ' ']).is_some_and(|(first, _)| parse_host_port(first).is_some())
+}
+
 /// Parses `host:port`, `address:port` or `[v6]:port`.
 fn parse_host_port(text: &str) -> Option<(String, u16)> {
     let (host, port) = text.rsplit_once(':')?;
@@ -301,6 +311,8 @@ mod tests {
         assert!(scheme.iter().all(|t| matches!(PeerUrl::parse(t), Err(PeerUrlError::Scheme(_)))));
         let path = ["http://h:1/", "http://h:1/path", "http://h:1?q", "http://h:1#f"];
         assert!(path.iter().all(|t| matches!(PeerUrl::parse(t), Err(PeerUrlError::Path(_)))));
+        let list = ["http://a:1,http://b:2", "http://a:1, b:2", "http://[::1]:1 http://b:2"];
+        assert!(list.iter().all(|t| matches!(PeerUrl::parse(t), Err(PeerUrlError::List(_)))));
         for text in [
             "http://h",
             "http://h:",
@@ -345,7 +357,7 @@ mod tests {
         let error = PeerUrl::parse("http://h\n:1").expect_err("a line feed").to_string();
         assert_eq!(
             error,
-            r#"the peer URL "http://h\n:1" must name host and port, like http://10.0.0.1:2380"#
+            r#"the peer URL "http://h\n:1" must name host and port (1 to 65535), like http://10.0.0.1:2380"#
         );
     }
 }

@@ -213,6 +213,8 @@ fn invalid_arguments_are_rejected_with_advice() {
     for (url, advice) in [
         ("10.0.0.1:2380", "must begin with http://"),
         ("http://10.0.0.1", "must name host and port"),
+        ("http://10.0.0.1:238000", "1 to 65535"),
+        ("http://10.0.0.1:2380,http://10.0.0.2:2380", "is a list"),
         ("http://10.0.0.1:2380/", "remove the path"),
         ("https://10.0.0.1:2380", "TLS"),
     ] {
