@@ -61,8 +61,7 @@ add_latest_release() {
     add_release "$latest_release" member/ctl/examples/released_server.rs &&
         add_package "$latest_release" inputs "$PWD/tests/transport/rolling_upgrade/inputs.rs" \
             'raftring = { workspace = true, features = ["zstd"] }' &&
-        add_its_own "$latest_release" ctl member/ctl &&
-        add_its_own "$latest_release" redis member/examples/redis
+        add_its_own "$latest_release" ctl member/ctl
 }
 
 # Builds the packages of `add_package`.
@@ -80,9 +79,14 @@ build_programs() {
         --example 'released_*_*'
 }
 
-# Builds the programs of 0.7.0.
+# Builds the programs of 0.7.0 that the tests of the published crates start.
 step_build_release() {
     add_latest_release && build_programs
+}
+
+# Builds the Redis example of 0.7.0 too.
+build_whole_release() {
+    add_latest_release && add_its_own "$latest_release" redis member/examples/redis && build_programs
 }
 
 released_programs() {
@@ -103,7 +107,7 @@ test_upgrades() {
 
 # Only the upgrades from 0.7.0. `--long` does not need this step.
 step_upgrades() {
-    step_build_release && test_upgrades "upgrades from 0.7.0" _0_7 "${without_old_upgrades[@]}"
+    build_whole_release && test_upgrades "upgrades from 0.7.0" _0_7 "${without_old_upgrades[@]}"
 }
 
 # The raft server of the first release has its own target directory, because today's has the same name.

@@ -13,6 +13,7 @@ heavy=(
     # The largest sizes.
     a_fan_out_to_128_followers the_most_shards_are_backed_up
     threads_and_file_descriptors_do_not_grow a_low_soft_limit_is_raised
+    a_thousand_puts_replicate the_first_process_wins_every_race a_backup_finds_shards_that_have_moved
     # raft_server's log, and its duties beside etcd.
     alone:: containers:: duties:: joining:: mixed::a_ mixed::one_etcd mixed::two_etcd power:: restarts::a_member_away
     # The storage of the openraft adapters.
@@ -124,7 +125,7 @@ step_long_tests() {
 
 # perf, raft_server and the example servers. Some of their tests start raftring-ctl.
 step_unpublished() {
-    build_tests && build_unpublished || return
+    build_tests && build_unpublished && build_whole_release || return
     step "unpublished packages" with_few_threads test_unpublished --tests -- --include-ignored "${without_other_steps[@]}"
 }
 
@@ -132,8 +133,9 @@ step_beside_etcd() {
     step "a cluster with a real etcd" test_unpublished --test cluster -- --include-ignored mixed::one_etcd
 }
 
+# The run checks no figure, so its build need not be optimised.
 step_perf_script() {
-    step "perf/run.sh, briefly" perf/run.sh load --followers 3 --rate 1000 --duration 1s
+    step "perf/run.sh, briefly" with CARGO_PROFILE_RELEASE_OPT_LEVEL=0 perf/run.sh load --followers 3 --rate 1000 --duration 1s
 }
 
 step_heavy_tests() {
