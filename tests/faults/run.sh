@@ -2,6 +2,7 @@
 # Tests raftring-member with real processes under faults. See README.md beside this file.
 #
 #   run.sh ci                    what CI runs
+#   run.sh all                   the same with three more seeds
 #   run.sh -jobs 6 1..101        the seeds 1 to 100, six at a time
 #   run.sh 17 hello failover     any seeds and cases
 #   run.sh -shards 1..21         the seeds 1 to 20, with shards
@@ -58,13 +59,15 @@ cd "$here/judge"
 export CGO_ENABLED=0
 go build -o "$output/judge" .
 
-if [ "$*" = ci ]; then
+if [[ $* = ci || $* = all ]]; then
     "$(go env GOROOT)/bin/gofmt" -d . | (! grep .)
     go vet .
     go test .
-    # Between them, the seeds of each line have every family of faults and every operation.
-    (cd "$output" && ./judge -jobs 1 -shards 1 9 12 stale-read)
-    (cd "$output" && ./judge -jobs 2 -spread 296 880 zone majority-cut-off majority-killed dead-member)
+    # With `all`, the seeds of each kind of member have every family of faults and every operation between them.
+    shards=(9) spread=(296)
+    [ "$*" = ci ] || shards+=(1 12) spread+=(880)
+    (cd "$output" && ./judge -jobs 1 -shards "${shards[@]}" stale-read)
+    (cd "$output" && ./judge -jobs 2 -spread "${spread[@]}" zone majority-cut-off majority-killed dead-member)
     set -- 3 6 9 24 hello slow-link live-leader no-room stale-read
 fi
 cd "$output"

@@ -11,6 +11,11 @@ with_clippy() {
     with RUSTC_WORKSPACE_WRAPPER="$(command -v clippy-driver)" without_warnings "$@"
 }
 
+# without_clippy <command...>: for a build of code that another step lints.
+without_clippy() {
+    with RUSTC_WORKSPACE_WRAPPER= "$@"
+}
+
 # check <what> <cargo's arguments...>: compiles and lints, without generating code.
 check() {
     component clippy clippy && step "$1" with_clippy cargo check --locked "${@:2}"
@@ -30,6 +35,8 @@ step_lints() {
         check "lints" "${packages[@]}" --all-targets
         check "lints of the long tests" "${packages[@]}" "${long_binaries[@]}"
     fi
+    RUSTFLAGS="--cfg loom" check "lints of the loom models" --package raftring --no-default-features --lib --profile test \
+        --target-dir "$target/loom"
     [ "$all" = 0 ] || check "all packages with their default features" --workspace --all-targets
 }
 
@@ -40,10 +47,13 @@ step_features() {
     check "default features" --package raftring --lib --test transport --test process
 }
 
+# document <cargo's arguments...>
+document() {
+    RUSTDOCFLAGS="-D warnings" cargo doc --no-deps --locked --lib "$@"
+}
+
 step_rustdoc() {
-    component clippy clippy || return
-    step "rustdoc" with RUSTDOCFLAGS="-D warnings" with_clippy cargo doc --no-deps --locked \
-        "${published[@]/#/--package=}" --features "$documented_features" --lib
+    component clippy clippy && step "rustdoc" with_clippy document "${published[@]/#/--package=}" --features "$documented_features"
 }
 
 # A check links nothing, so libFuzzer need not be built.
@@ -76,7 +86,7 @@ with_rust() {
         PATH=$target/tools/rust-$1/bin:$PATH "${@:2}"
     else
         rustup run "$1" true 2>/dev/null || rustup toolchain install "$1" --profile minimal --no-self-update || return
-        rustup run "$1" "${@:2}"
+        PATH=$(rustup run "$1" rustc --print sysroot)/bin:$PATH "${@:2}"
     fi
 }
 
@@ -92,8 +102,14 @@ step_rust_version() {
         skip "Rust $version: neither micromamba nor rustup could install it"
         return
     fi
-    local check=(with RUSTC_WORKSPACE_WRAPPER= with_rust "$version" cargo check --locked --target-dir "$target/rust-version")
-    step "Rust $version" "${check[@]}" "${published[@]/#/--package=}" --features "$documented_features"
+    local oldest=(without_clippy with CARGO_TARGET_DIR="$target/rust-version" with_rust "$version")
+    local check=("${oldest[@]}" cargo check --locked)
+    local packages=("${published[@]/#/--package=}" --features "$documented_features")
+    # The two releases of openraft would double the time.
+    [ "$all" = 1 ] || packages=(--package=raftring{,-member,-ctl} --features "${documented_features/,disk/}")
+    step "Rust $version" "${check[@]}" "${packages[@]}"
+    # This rustdoc reuses that check. The step `rustdoc` would check all dependencies again.
+    step "rustdoc of Rust $version" "${oldest[@]}" document "${packages[@]}"
     [ "$all" = 1 ] && has_protoc || return 0
     step "Rust $version with prost and aws-lc" "${check[@]}" --package raftring --features raft-rs,tls
 }

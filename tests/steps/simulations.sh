@@ -28,7 +28,7 @@ run_member_simulator() {
 # simulate_members <what> <seeds in CI> <seeds with --all> <filters...>
 simulate_members() {
     local left_out=()
-    [ "$RAFTRING_SIM_BRIEF" = 0 ] || left_out=(--skip each_rule_that_is_switched_off)
+    [ "$RAFTRING_SIM_BRIEF" = 0 ] || left_out=(--skip each_rule_that_is_switched_off --skip survives_each_mishap)
     step "simulator of $1" with RAFTRING_SIM_SEEDS=$((all ? $3 : $2)) run_member_simulator "${@:4}" "${left_out[@]}"
 }
 
@@ -36,7 +36,7 @@ step_member_simulator() {
     step "building the member's simulator" without_warnings build_member_simulator || return
     # CI leaves them out by design, so this is no `skip`, which would fail there.
     [ "$RAFTRING_SIM_BRIEF" = 0 ] ||
-        echo "SKIPPED: the member's four searches for switched-off rules: --all runs them" >>"$RAFTRING_SKIPPED_FILE"
+        echo "SKIPPED: the member's sweeps of mishaps, and its four searches for switched-off rules: --all runs them" >>"$RAFTRING_SKIPPED_FILE"
     step "properties of the member" run_member_simulator --skip sim::
     simulate_members members 100 2000 sim:: --skip sim::shards:: --skip ::late::
     simulate_members shards 40 2000 sim::shards:: --skip ::repairs:: --skip ::verdicts:: --skip ::late:: --skip ::outages::

@@ -135,7 +135,8 @@ step_beside_etcd() {
 
 # The run checks no figure, so its build need not be optimised.
 step_perf_script() {
-    step "perf/run.sh, briefly" with CARGO_PROFILE_RELEASE_OPT_LEVEL=0 perf/run.sh load --followers 3 --rate 1000 --duration 1s
+    step "perf/run.sh, briefly" without_clippy with CARGO_PROFILE_RELEASE_OPT_LEVEL=0 \
+        perf/run.sh load --followers 3 --rate 1000 --duration 1s
 }
 
 step_heavy_tests() {
@@ -170,7 +171,7 @@ step_instructions() {
         skip "the budgets of instructions: no valgrind"
         return
     fi
-    step "budgets of instructions" without_warnings cargo run --locked --release --package raftring-instructions
+    step "budgets of instructions" without_clippy cargo run --locked --release --package raftring-instructions
 }
 
 # Real processes under faults. The script exits with 77 if this machine cannot run them, and says why.
@@ -180,7 +181,9 @@ step_faults() {
 }
 
 run_faults() {
-    tests/faults/run.sh ci && return
+    local part=ci
+    [ "$all" = 0 ] || part=all
+    tests/faults/run.sh "$part" && return
     [ $? = 77 ] && skip "real processes under faults: tests/faults/run.sh names what this machine lacks"
 }
 
