@@ -86,7 +86,7 @@ fn members_are_upgraded_and_one_is_rolled_back_without_losing_a_row() {
     mixed.check(0, &new);
 }
 
-/// Goal: the writes that a recovery of 0.5.0 has lost stay in the database, whichever release has set their replica aside.
+/// Goal: the writes that a recovery of 0.5.0 has lost are kept, whichever release has set their replica aside.
 #[test]
 #[ignore = "long"]
 fn replicas_that_are_set_aside_keep_their_rows() {
@@ -99,6 +99,7 @@ fn replicas_that_are_set_aside_keep_their_rows() {
     mixed.ctl(&old, "suspend-moves 1h");
     mixed.cluster.stop(survivor);
     mixed.increment(first);
+    let lost_value = mixed.value;
     mixed.cluster.kill(first);
     mixed.cluster.kill(second);
     mixed.launch(survivor, &old);
@@ -113,15 +114,15 @@ fn replicas_that_are_set_aside_keep_their_rows() {
             directories(&mixed.cluster, at, "set-aside-shard-0-").pop()
         });
         mixed.cluster.stop(at);
-        kept.push(Kept::read(&mixed.cluster, at, directory));
+        kept.push((at, directory));
         mixed.launch(at, &new);
     }
     mixed.ctl(&new, "resume-moves");
     mixed.check(first, &new);
-    for kept in kept {
-        mixed.cluster.stop(kept.at);
-        kept.check(&mixed.cluster);
-        mixed.launch(kept.at, &new);
+    // After the kills, the lost writes may be only in the logs. The saved state must have them too.
+    for (at, directory) in kept {
+        wait_until("the state is saved", || directory.join("state.backup").exists());
+        Kept::read(&mixed.cluster, at, directory).check_counters(lost_value);
     }
 }
 

@@ -144,13 +144,13 @@ fn rows_in_backup(backup: &[u8]) -> Rows {
 
 /// The directory of a former replica, and the rows that it had when it was given up.
 pub(crate) struct Kept {
-    pub(crate) at: usize,
+    at: usize,
     directory: PathBuf,
     rows: Rows,
 }
 
 impl Kept {
-    /// The member must be stopped.
+    /// The member must be stopped, unless it has saved the state.
     #[track_caller]
     pub(crate) fn read(cluster: &Cluster, at: usize, directory: PathBuf) -> Self {
         let rows = match fs::read(directory.join("state.backup")) {
@@ -164,5 +164,13 @@ impl Kept {
     #[track_caller]
     pub(crate) fn check(&self, cluster: &Cluster) {
         assert_eq!(Self::read(cluster, self.at, self.directory.clone()).rows, self.rows);
+    }
+
+    /// Checks that the rows are those of all counters, with this value.
+    #[track_caller]
+    pub(crate) fn check_counters(&self, value: u64) {
+        let expected = [&[1], value.to_string().as_bytes(), &[0]].concat();
+        let counters = self.rows.iter().filter(|(name, _)| !name.is_empty());
+        assert_eq!(Vec::from_iter(counters.map(|(_, row)| row)), [&expected; COUNTERS]);
     }
 }
