@@ -39,7 +39,7 @@ fn lead(peers: &Peers, mut inputs: Inputs<Write>) {
                 }
             }
             // The last messages on the former connection may be lost.
-            Ok(Input::Connected { priority: Priority::Bulk, .. }) => sent = acked,
+            Ok(Input::Loss { priority: Priority::Bulk, .. }) => sent = acked,
             Ok(_) => {}
         }
         // After a refusal, `Connected` or `Room` brings the loop here again.

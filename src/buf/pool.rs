@@ -103,7 +103,7 @@ impl Drop for Block {
     }
 }
 
-/// The block counts of a core's memory pool, for each size in [`BLOCK_BYTES`].
+/// The block counts of a core's memory pool, for blocks of 4, 64 and 256 KiB.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct PoolStats {
     /// Blocks in use.

@@ -58,6 +58,7 @@ pub enum Input<T = ()> {
         responder: Responder,
     },
     /// Messages of this priority can be sent to the peer, for the first time or again. Repeat now what it may have missed.
+    /// The connection may take messages before the engine has got this, so go back to the peer's last ack at [`Loss`](Self::Loss).
     Connected {
         /// The peer.
         peer: MemberId,

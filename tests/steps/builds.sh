@@ -49,7 +49,16 @@ step_features() {
 
 # document <cargo's arguments...>
 document() {
-    RUSTDOCFLAGS="-D warnings" cargo doc --no-deps --locked --lib "$@"
+    RUSTDOCFLAGS="-D warnings" cargo doc --no-deps --locked --lib "$@" && ! dead_links | grep .
+}
+
+# rustdoc leaves a link to a hidden item as it is written, without a warning. The blanket implementations are not our text.
+# The other crates link to their dependencies, which are not rendered here.
+dead_links() {
+    find "$CARGO_TARGET_DIR"/doc/raftring -name '*.html' -exec awk '
+        { is_last = sub(/id="blanket-implementations".*/, "") }
+        match($0, /href="[A-Za-z][A-Za-z_:]*"|\[<code>[^<]*<\/code>\]/) { print FILENAME ": dead link " substr($0, RSTART, RLENGTH) }
+        is_last { nextfile }' {} +
 }
 
 step_rustdoc() {

@@ -24,7 +24,7 @@ pub fn write_stream_request(
     write_get_stream(out, own, kind, to, url, own.echoes.then_some(CONNECTION_OPTION));
 }
 
-/// Like [`write_stream_request`], and offers a [link](crate::proto::link).
+/// Like [`write_stream_request`], and offers a [link](crate::manual::link).
 pub fn write_link_request(out: &mut Vec<u8>, own: &Identity, kind: StreamKind, to: MemberId, url: &PeerUrl) {
     let echo = if own.echoes { format!("{CONNECTION_OPTION}, ") } else { String::new() };
     write_get_stream(out, own, kind, to, url, Some(echo + LINK_OPTION));

@@ -25,7 +25,7 @@ pub fn write_stream_accepted(
         .end();
 }
 
-/// The head of the response to an accepted offer of a [link](crate::proto::link), whose frames follow directly.
+/// The head of the response to an accepted offer of a [link](crate::manual::link), whose frames follow directly.
 pub fn write_link_accepted(out: &mut Vec<u8>, own: &Identity, now_unix_s: u64) {
     HeadWriter::response(out, 1, 200)
         .header(name::X_ETCD_CLUSTER_ID, own.cluster)

@@ -102,7 +102,7 @@ pub fn judge_post(head: &ResponseHead<'_>, body: &[u8], own: &Identity) -> Resul
 
 impl PostRefusal {
     /// Status and text of a response, escaped for logs, if this error does not contain them; `body` as in
-    /// [`judge_post`].
+    /// `judge_post`.
     pub fn sentence(&self, body: &[u8]) -> Option<(u16, String)> {
         let text = body.trim_ascii();
         match *self {

@@ -86,7 +86,7 @@ impl FollowerStats {
         self.current
     }
 
-    /// Minimum latency in milliseconds; [`MINIMUM_START`] before the first message.
+    /// Minimum latency in milliseconds; 2^63 before the first message.
     pub const fn minimum(&self) -> f64 {
         self.minimum
     }

@@ -17,7 +17,7 @@ use crate::raftpb::Message;
 pub enum StreamFormat {
     /// One of etcd's streams, in the body of a response.
     Etcd(BodyFraming),
-    /// A [link](crate::proto::link), whose frames have no other framing.
+    /// A [link](crate::manual::link), whose frames have no other framing.
     Link,
 }
 

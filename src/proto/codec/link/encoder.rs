@@ -38,7 +38,7 @@ pub struct LinkEncoder {
     remote: MemberId,
 }
 
-/// What [`LinkEncoder::encode_run`] wrote.
+/// What `LinkEncoder::encode_run` wrote.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct EncodedRun {
     /// Number of messages, from the front of the run.

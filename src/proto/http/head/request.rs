@@ -31,7 +31,7 @@ pub struct RequestHead<'a> {
 pub struct RequestOptions {
     /// The client may wait for `100 Continue` before it sends the body.
     pub expects_continue: bool,
-    /// The client offers a [link](crate::proto::link).
+    /// The client offers a [link](crate::manual::link).
     pub link: bool,
 }
 

@@ -21,7 +21,7 @@ pub struct ResponseHead<'a> {
     pub echoes: bool,
 }
 
-/// The server's response to the offer of a [link](crate::proto::link).
+/// The server's response to the offer of a [link](crate::manual::link).
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum LinkAnswer {
     /// The offer was ignored: the response starts an etcd stream.
@@ -60,7 +60,7 @@ impl<'a> ResponseHead<'a> {
         Self::parse_link_answer(head).map(|(head, _)| head)
     }
 
-    /// Like [`ResponseHead::parse`], for a request that has offered a [link](crate::proto::link).
+    /// Like [`ResponseHead::parse`], for a request that has offered a [link](crate::manual::link).
     pub fn parse_link_answer(head: WholeHead<'a>) -> Result<(Self, LinkAnswer), HeadError> {
         let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
         let mut response = httparse::Response::new(&mut headers);
