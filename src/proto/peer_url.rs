@@ -66,7 +66,7 @@ pub enum PeerUrlError {
     /// Something follows the port: a path, even a single `/`, a query or a fragment.
     #[error("the peer URL \"{0}\" must end after the port: remove the path, even a single /")]
     Path(String),
-    /// A comma or a space follows the port.
+    /// A comma, a semicolon or a space follows the port.
     #[error("\"{0}\" is a list: split it, and give one peer URL at a time")]
     List(String),
 }
@@ -235,7 +235,7 @@ impl fmt::Display for Scheme {
 }
 
 fn is_list(text: &str) -> bool {
-    text.split_once([',', ' ']).is_some_and(|(first, _)| parse_host_port(first).is_some())
+    text.split_once([',', ';', ' ']).is_some_and(|(first, _)| parse_host_port(first).is_some())
 }
 
 /// Parses `host:port`, `address:port` or `[v6]:port`.
@@ -311,7 +311,12 @@ mod tests {
         assert!(scheme.iter().all(|t| matches!(PeerUrl::parse(t), Err(PeerUrlError::Scheme(_)))));
         let path = ["http://h:1/", "http://h:1/path", "http://h:1?q", "http://h:1#f"];
         assert!(path.iter().all(|t| matches!(PeerUrl::parse(t), Err(PeerUrlError::Path(_)))));
-        let list = ["http://a:1,http://b:2", "http://a:1, b:2", "http://[::1]:1 http://b:2"];
+        let list = [
+            "http://a:1,http://b:2",
+            "http://a:1, b:2",
+            "http://a:1;http://b:2",
+            "http://[::1]:1 http://b:2",
+        ];
         assert!(list.iter().all(|t| matches!(PeerUrl::parse(t), Err(PeerUrlError::List(_)))));
         for text in [
             "http://h",
