@@ -127,3 +127,29 @@ fn compressed_messages_of_any_size_arrive_whole_with_tls() {
     raftring_testkit::wait_until("a tick counts the bytes", || bytes()[0] > 20 << 20);
     assert!(bytes()[1] < 100_000);
 }
+
+/// Otherwise another thread could write before the link compresses.
+#[cfg(feature = "zstd")]
+#[test]
+fn compression_is_chosen_before_a_link_is_up() {
+    use std::sync::{Arc, mpsc};
+    use std::time::Duration;
+
+    let (asking, questions) = mpsc::channel();
+    let mut of_one = config(1);
+    // The core waits in each question until the test has dropped it.
+    of_one.compression = raftring::Compression::To(Arc::new(move |_| {
+        let (question, dropped) = mpsc::channel::<()>();
+        drop(asking.send(question));
+        dropped.recv().is_err()
+    }));
+    let [one, two] = [of_one, config(2)].map(Node::start);
+    super::connect("http", &one.peers, &two.peers);
+    let until_linked = || one.peers.transport().until_linked(2, Priority::Bulk.into());
+
+    let question = questions.recv_timeout(PATIENCE).expect("the core asks");
+    let was_up = until_linked().wait(Duration::ZERO).is_ok();
+    drop((question, questions));
+    assert!(!was_up);
+    assert_eq!(until_linked().wait(PATIENCE), Ok(()));
+}
