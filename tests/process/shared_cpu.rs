@@ -14,6 +14,7 @@ use raftring::{
 };
 use raftring_testkit::{Need, skip, wait_until};
 use rustix::thread::{CpuSet, Pid, sched_setaffinity};
+use rustix::time::{ClockId, clock_gettime};
 
 /// Answers each message on the core that received it.
 #[derive(Default)]
@@ -79,10 +80,31 @@ fn cores_moved_to_one_cpu_stop_busy_polling() {
         return;
     }
     let [first, _, ..] = available_cpus()[..] else { return skip(Need::TwoCpus, "this process has one CPU") };
+    // This is longer than a round trip in a debug build, so cores on separate CPUs poll all the time.
+    let limit = Duration::from_millis(1);
+    // Cores that always poll do hardly anything else, so they show what a round costs on this machine.
+    let always = exchange_on_one_cpu("always", Spin::Always(limit), first, 500);
+    let round = always.cpu_time.div_f64(always.spins as f64);
+    let adaptive = exchange_on_one_cpu("adaptive", Spin::Adaptive(limit), first, 10_000);
+    let polled = round.mul_f64(adaptive.spins as f64 / 10_000.0);
+    // Each core still polls as a trial, in one pause of 65. Cores that ignore each other poll six times as long.
+    assert!(polled < limit / 10, "{polled:?} of polling for each round trip");
+}
+
+struct Cost {
+    spins: u64,
+    cpu_time: Duration,
+}
+
+fn cpu_time() -> Duration {
+    clock_gettime(ClockId::ProcessCPUTime).try_into().expect("it is not negative")
+}
+
+/// Moves two cores that exchange messages to this CPU. Returns what so many round trips cost there.
+fn exchange_on_one_cpu(name: &str, spin: Spin, cpu: usize, round_trips: u64) -> Cost {
     let mut config = CoresConfig::first(2);
-    config.name = "moved".to_owned();
-    // Longer than a round trip in a debug build, so cores on separate CPUs poll all the time.
-    config.spin = Spin::Adaptive(Duration::from_millis(1));
+    config.name = name.to_owned();
+    config.spin = spin;
     let cores = Cores::start(&config).expect("cores start");
     let members = [1, 2].map(|id| start(id, &cores));
     let [one, two] = members.each_ref().map(|echo| echo.transport.get().expect("it was set"));
@@ -105,19 +127,18 @@ fn cores_moved_to_one_cpu_stop_busy_polling() {
             wait_until("it still goes round", || answered() > before);
         }
     };
-    rounds(1_000);
+    rounds(500);
 
     let spins = || (0..2).map(|core| core_stats(&cores, core).spins).sum::<u64>();
     wait_until("they poll for each other", || spins() > 1_000);
-    assert_eq!(move_threads("moved-", first), 2);
-    rounds(1_000);
-    let before = spins();
-    rounds(10_000);
-    let polled = spins() - before;
-    // One try in 65 pauses; otherwise there are forty per round trip.
-    assert!(polled < 50_000, "{polled} rounds of polling in 10,000 round trips");
+    assert_eq!(move_threads(name, cpu), 2);
+    rounds(200);
+    let before = Cost { spins: spins(), cpu_time: cpu_time() };
+    rounds(round_trips);
+    let cost = Cost { spins: spins() - before.spins, cpu_time: cpu_time() - before.cpu_time };
 
     for transport in [one, two] {
         assert!(transport.stop().wait(Duration::from_secs(60)));
     }
+    cost
 }
