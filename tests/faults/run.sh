@@ -64,8 +64,8 @@ if [[ $* = ci || $* = all ]]; then
     go vet .
     go test .
     # With `all`, the seeds of each kind of member have every family of faults and every operation between them.
-    shards=(9) spread=(296)
-    [ "$*" = ci ] || shards+=(1 12) spread+=(880)
+    shards=(1 9 12) spread=(296 880)
+    [ "$*" = all ] || shards=(9) spread=(296)
     (cd "$output" && ./judge -jobs 1 -shards "${shards[@]}" stale-read)
     (cd "$output" && ./judge -jobs 2 -spread "${spread[@]}" zone majority-cut-off majority-killed dead-member)
     set -- 3 6 9 24 hello slow-link live-leader no-room stale-read

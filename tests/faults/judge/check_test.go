@@ -170,22 +170,22 @@ func TestADumpHasEachKeyInItsShard(t *testing.T) {
 	}
 }
 
-func TestTheSeedsOfCIHaveEveryFamily(t *testing.T) {
-	checkSeedsOfCI(t, `set -- ([\d ]+)`, drawPlan, nil, "3 members", "5 members")
+func TestTheSeedsOfTheScriptHaveEveryFamily(t *testing.T) {
+	checkSeedsOfTheScript(t, `set -- ([\d ]+)`, drawPlan, nil, "3 members", "5 members")
 }
 
-func TestTheShardedSeedsOfCIHaveEveryFamily(t *testing.T) {
+func TestTheShardedSeedsOfTheScriptHaveEveryFamily(t *testing.T) {
 	draw := func(random *rand.Rand) plan { return drawPlan(random).withShards(random) }
-	checkSeedsOfCI(t, `-jobs 1 -shards ([\d ]+)`, draw, operationsWithoutShards,
+	checkSeedsOfTheScript(t, `shards=\(([\d ]+)\)`, draw, operationsWithoutShards,
 		"3 members", "5 members", "shards: 16", "raft threads: 1", "raft threads: 3")
 }
 
-func TestTheSpreadSeedsOfCIHaveEveryFamily(t *testing.T) {
+func TestTheSpreadSeedsOfTheScriptHaveEveryFamily(t *testing.T) {
 	draw := func(random *rand.Rand) plan { return drawPlan(random).withSpreadShards(random) }
-	checkSeedsOfCI(t, `-jobs \d -spread ([\d ]+)`, draw, operationsWithoutShards, "6 members", "zones: 3")
+	checkSeedsOfTheScript(t, `spread=\(([\d ]+)\)`, draw, operationsWithoutShards, "6 members", "zones: 3")
 }
 
-func checkSeedsOfCI(t *testing.T, pattern string, draw func(*rand.Rand) plan, absent []string, wanted ...string) {
+func checkSeedsOfTheScript(t *testing.T, pattern string, draw func(*rand.Rand) plan, absent []string, wanted ...string) {
 	script, err := os.ReadFile("../run.sh")
 	must(err)
 	var plans string
