@@ -303,13 +303,12 @@ fn the_right_state_outlasts_any_verdict_and_choice() {
 }
 
 /// Each rule with a seed that notices it.
-const RULES: [(Rule, u64); 6] = [
-    (Rule::DifferentStateIsNotReplaced, 0),
+const RULES: [(Rule, u64); 5] = [
+    (Rule::DifferentStateIsNotReplaced, 27),
     (Rule::CopyIsNoWitness, 18),
-    (Rule::SourceSharesDoubt, 257),
+    (Rule::SourceSharesDoubt, 650),
     (Rule::DoubtedReplicaIsKept, 6),
     (Rule::ReplacedStateIsNotChosen, 3137),
-    (Rule::MoveKeepsLastSource, 8748),
 ];
 
 #[test]

@@ -10,9 +10,9 @@ use super::*;
 use crate::Config;
 use crate::rules::{Rule, SWITCHED_OFF};
 use crate::shards::health::member_reports::LastReports;
-use crate::shards::table::Placed;
+use crate::shards::table::{Joining, Placed};
 use crate::wire::ids::ReplicaId;
-use crate::wire::report::{AnswerHash, LeaderReport, MemberReport};
+use crate::wire::report::{AnswerHash, DifferentReplica, LeaderReport, MemberReport};
 
 const SHARD_BYTES: u64 = 1 << 20;
 
@@ -431,5 +431,28 @@ fn no_replica_is_rebalanced_until_the_sources_of_a_copy_agree() {
     assert_eq!([moves([7, 7]), moves([7, 8])], [3, 0]);
     SWITCHED_OFF.set(vec![Rule::RebalanceAwaitsComparison]);
     assert_eq!(moves([7, 8]), 3);
+    SWITCHED_OFF.set(Vec::new());
+}
+
+/// Random runs meet this only once in thousands of seeds.
+#[test]
+fn a_move_is_abandoned_if_only_the_replica_that_it_replaces_does_not_differ() {
+    let keeps_first_replica = |different: &[u64]| {
+        let mut cluster = Cluster::new(1, 3, 3, 0);
+        cluster.add(4, 0);
+        cluster.settle();
+        let row = &mut cluster.table.shards[0];
+        let first = row.replicas.iter().find(|it| it.home == MemberId(1)).map(|it| it.id);
+        row.joining = Some(Joining { id: row.add(MemberId(4)), replaces: first, is_evacuation: false });
+        for &member in different {
+            cluster.running.entry(member).or_default().different = vec![DifferentReplica::default()];
+        }
+        cluster.settle();
+        cluster.table.shards[0].replicas.iter().any(|it| Some(it.id) == first)
+    };
+    assert!(!keeps_first_replica(&[2, 3]));
+    assert!(keeps_first_replica(&[2, 3, 4]));
+    SWITCHED_OFF.set(vec![Rule::MoveKeepsLastSource]);
+    assert!(!keeps_first_replica(&[2, 3, 4]));
     SWITCHED_OFF.set(Vec::new());
 }
