@@ -269,12 +269,23 @@ impl Network {
             bytes[at] ^= 1 << random(0..8);
             connection.is_corrupt = true;
             note("flipped bit", (end, at));
+            if !connection.is_established[end.other().side] {
+                self.corrupt_handshake(end);
+            }
         }
         let mut bytes = Bytes::from(bytes);
         if bytes.len() > 1 && self.plan.strikes(0.2) {
             self.put_segment(end, bytes.split_to(random(1..bytes.len())));
         }
         self.put_segment(end, bytes);
+    }
+
+    /// The handshake may now be that of another process, or ask for another stream. So it may displace the pair's connections.
+    fn corrupt_handshake(&mut self, end: End) {
+        let pair = self.connections[end.connection].members;
+        for connection in &mut self.connections {
+            connection.may_close |= pair.iter().all(|member| connection.members.contains(member));
+        }
     }
 
     fn put_segment(&mut self, end: End, bytes: Bytes) {
