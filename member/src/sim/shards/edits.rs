@@ -151,7 +151,7 @@ impl World<'_> {
         self.run_until_healthy()
     }
 
-    /// Repeats the call while it is refused.
+    /// Repeats the call while it is refused. The member's replicas may have outgrown the volumes of the others.
     pub(super) fn remove_until_gone(&mut self, caller: usize, at: usize) -> Result<(), Broken> {
         let id = self.machines[at].id.ok_or("the machine has no member")?;
         for _ in 0..100 {
@@ -160,6 +160,7 @@ impl World<'_> {
             }
             self.remove(caller, id);
             self.run_for(SECOND)?;
+            self.enlarge_outgrown_volumes();
         }
         Err(format!("member {id} is not removed: {}", self.describe()))
     }

@@ -50,10 +50,17 @@ impl World<'_> {
     pub(super) fn run_with_room_until(&mut self, is_over: impl Fn(&Self) -> bool) -> Result<(), Broken> {
         self.run_until(|world| is_over(world) || world.has_outgrown_volumes())?;
         if !is_over(self) {
+            self.enlarge_outgrown_volumes();
+        }
+        self.run_until(is_over)
+    }
+
+    /// The operator follows the health if it rightly asks for room.
+    pub(super) fn enlarge_outgrown_volumes(&mut self) {
+        if self.has_outgrown_volumes() {
             self.print(format_args!("the operator enlarges the volumes"));
             self.enlarge_volumes();
         }
-        self.run_until(is_over)
     }
 
     /// True if the health asks for room because a state has grown, and not because a case has crowded a volume. A new replica
