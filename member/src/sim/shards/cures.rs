@@ -122,7 +122,11 @@ impl World<'_> {
             }
             Cure::RecoverShard { shard } => {
                 let call = self.begin_recovery(caller, shard.unwrap_or(0), None);
-                return self.error_of(call);
+                let error = self.error_of(call)?;
+                if !matches!(error, Some(Error::Refused(_))) {
+                    self.note_recovery();
+                }
+                return Ok(error);
             }
             Cure::RecoverWithout { shard, urls } => {
                 let call = self.call_at(caller, |calls| calls.recover(shard, urls, None));

@@ -54,6 +54,8 @@ pub(super) struct Verdicts {
     pub(super) has_erred: bool,
     /// The choices that were refused because their replica was behind.
     refused_choices: usize,
+    /// The machine with a right replica that the operator has stopped for a while.
+    stopped: Option<usize>,
 }
 
 fn run(seed: u64, counts: &mut Counts) -> Result<(), Broken> {
@@ -166,10 +168,20 @@ impl World<'_> {
             return Ok(());
         };
         self.switch_off(at);
+        self.cluster.verdicts.stopped = Some(at);
         self.intervene(is_blind)?;
         self.run_for(10 * SECOND)?;
         self.switch_on(at);
         Ok(())
+    }
+
+    /// A stopped member counts as lost until the others hear it again. The operator errs if its recovery has given up the last right
+    /// replica there. The right state must then be kept.
+    pub(super) fn note_recovery(&mut self) {
+        let homes = self.homes_of(0);
+        let is_given_up = self.cluster.verdicts.stopped.is_some_and(|at| !homes.contains(&at));
+        let are_all_wrong = homes.iter().all(|at| self.flaw_at(*at) > Some(0));
+        self.cluster.verdicts.has_erred |= is_given_up && are_all_wrong;
     }
 
     /// In the end the operator chooses another replica, as the refusal advises. The right state must then be kept.
