@@ -118,7 +118,9 @@ impl World<'_> {
             Cure::RebuildReplica { shard, url } => {
                 self.counts.rebuilds += 1;
                 let call = self.call_at(caller, |calls| calls.rebuild(shard, url, None));
-                return self.error_of(call);
+                let error = self.error_of(call)?;
+                self.note_rebuild();
+                return Ok(error);
             }
             Cure::RecoverShard { shard } => {
                 let call = self.begin_recovery(caller, shard.unwrap_or(0), None);

@@ -56,6 +56,8 @@ pub(super) struct Verdicts {
     refused_choices: usize,
     /// The machine with a right replica that the operator has stopped for a while.
     stopped: Option<usize>,
+    /// Until this time, the others may still count on the last report of a member that has lost its disk.
+    loss_is_unnoticed_until: u64,
 }
 
 fn run(seed: u64, counts: &mut Counts) -> Result<(), Broken> {
@@ -124,7 +126,11 @@ impl World<'_> {
                 self.run_for(10 * SECOND)?;
                 self.switch_on(at);
             }
-            Upheaval::LostDisk => self.end(at, End::LostDisk),
+            Upheaval::LostDisk => {
+                let election_timeout = self.machines[at].config.election_timeout.as_micros() as u64;
+                self.cluster.verdicts.loss_is_unnoticed_until = self.now + election_timeout;
+                self.end(at, End::LostDisk);
+            }
             Upheaval::Move => self.move_to_spare_member(at)?,
             Upheaval::Recovery => self.begin_recovery_from(at)?,
         }
@@ -186,10 +192,24 @@ impl World<'_> {
 
     /// In the end the operator chooses another replica, as the refusal advises. The right state must then be kept.
     pub(super) fn note_right_replica_is_behind(&mut self) {
-        let verdicts = &mut self.cluster.verdicts;
-        verdicts.refused_choices += 1;
-        if verdicts.refused_choices == REFUSED_CHOICES_MAX && !verdicts.has_erred {
-            verdicts.has_erred = true;
+        self.cluster.verdicts.refused_choices += 1;
+        if self.cluster.verdicts.refused_choices == REFUSED_CHOICES_MAX {
+            self.expect_kept_state();
+        }
+    }
+
+    /// A rebuild may count on a source that has only just been lost, as it may on one that is lost right after the call. If it has
+    /// given up the last right replica for that source, the right state must be kept.
+    pub(super) fn note_rebuild(&mut self) {
+        let is_loss_unnoticed = self.now < self.cluster.verdicts.loss_is_unnoticed_until;
+        if is_loss_unnoticed && self.homes_of(0).into_iter().all(|at| self.flaw_at(at) != Some(0)) {
+            self.expect_kept_state();
+        }
+    }
+
+    fn expect_kept_state(&mut self) {
+        if !self.cluster.verdicts.has_erred {
+            self.cluster.verdicts.has_erred = true;
             self.counts.except(Exception::RightStateNeedsRestore);
         }
     }
