@@ -81,10 +81,21 @@ pub enum Rule {
     MessagesWaitForFirstLink,
     /// A second connection is dialled beside a link whose data stay unacknowledged.
     StalledLinkHasTrial,
-    /// Of two processes with one ID, the second is refused.
-    FirstProcessKeepsLinks,
     /// That link is closed only if the second connection works.
     LinkOutlastsFailedTrial,
+
+    /// A process that is not the current one waits for a probe of the peer's URL.
+    ClaimWaitsForProbe,
+    /// A claim that may be from a process which has exited must be repeated.
+    OutdatedClaimIsRepeated,
+    /// A process that has run beside the member stays refused while the URL is silent.
+    TwinStaysRefused,
+    /// Of two processes of which none answers at the URL, all peers keep the same.
+    UndialledTwinsAreRanked,
+    /// Posts are admitted only from the current process.
+    PostsPassGate,
+    /// An engine gets `Restarted` after the former process's messages, and before those of the new one.
+    RestartIsBarrier,
 }
 
 #[cfg(feature = "test-support")]

@@ -137,7 +137,8 @@ pub enum TlsVersion {
 /// The application's check of other members' certificates, for what a CA cannot know: under etcd's rules, any
 /// member with a valid certificate can claim the id of any other member.
 pub trait VerifyMember: Send + Sync + fmt::Debug {
-    /// Called for each new connection, on the thread that serves it: it must return quickly.
+    /// Called for each new connection and request, on the thread that serves it: it must return quickly. If a posted message or
+    /// snapshot is from another member than its request names, this is also called for that member.
     ///
     /// # Errors
     /// The reason why the connection is refused.

@@ -1,11 +1,12 @@
 //! The loop of one raft-rs member. Its messages travel as encoded bytes, so any fork of raft-rs will do.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use raft::prelude::{
     ConfChange, ConfChangeType, Entry, EntryType, Message, MessageType, RawNode, SnapshotStatus,
 };
-use raftring::{Input, Peers, Priority, Responder, TokioInputs};
+use raftring::{Input, Peers, Priority, Responder, TokioInputs, UnreachableReason};
 use tokio::sync::oneshot;
 
 use crate::store::{State, Store};
@@ -21,6 +22,8 @@ pub(crate) enum Command {
 pub(crate) struct Engine {
     pub(crate) node: RawNode<Store>,
     pub(crate) peers: Peers,
+    /// The peers that have removed this member, or take another process for it.
+    pub(crate) refused_by: BTreeSet<u64>,
 }
 
 impl Engine {
@@ -55,16 +58,30 @@ impl Engine {
             Input::Question { body, responder, .. } => self.answer(&body, responder)?,
             // This may be a leader that has joined while this member was away.
             Input::Unknown { member, urls } => self.peers.add_peer(member, urls)?,
+            Input::Removed { by: peer }
+            | Input::Unreachable { peer, reason: UnreachableReason::DuplicateId } => {
+                self.note_refusal(peer.into())
+            }
             Input::Unreachable { peer, reason } => {
                 eprintln!("member {} misses {peer}: {reason}", self.peers.id())
             }
-            Input::Removed { .. } => _ = self.peers.stop(),
+            Input::Connected { peer, .. } => _ = self.refused_by.remove(&peer.into()),
             Input::Local(Command::Insert(word)) => self.node.propose(Vec::new(), word.into())?,
             Input::Local(Command::Remove(id)) => self.propose_change(id, None)?,
             Input::Local(Command::Read(client)) => _ = client.send(self.node.store().state.clone()),
             _ => {}
         }
         Ok(())
+    }
+
+    /// One peer may lag or be misconfigured, so only a majority of the members stops this one.
+    fn note_refusal(&mut self, by: u64) {
+        self.refused_by.insert(by);
+        let members = &self.node.store().state.urls;
+        let refusals = members.keys().filter(|id| self.refused_by.contains(id)).count();
+        if 2 * refusals > members.len() {
+            self.peers.stop();
+        }
     }
 
     /// A member wants to join, or has moved. It asks until its URL is committed.
@@ -175,6 +192,9 @@ impl Engine {
     /// Both calls can be repeated, so the transport is simply told the whole membership.
     pub(crate) fn update_peers(&self) -> Outcome {
         let state = &self.node.store().state;
+        if state.removed.contains(&self.node.raft.id) {
+            self.peers.stop();
+        }
         for (id, url) in state.urls.iter().filter(|(id, _)| **id != self.node.raft.id) {
             match self.peers.add_peer(*id, [url]) {
                 Ok(()) | Err(raftring::errors::PeerError::Stopped) => {}

@@ -6,7 +6,7 @@ mod engine;
 mod store;
 mod wire;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::TcpListener;
 use std::time::Duration;
 
@@ -47,7 +47,7 @@ impl Member {
         if seed.is_none() {
             node.campaign()?;
         }
-        let engine = Engine { node, peers: peers.clone() };
+        let engine = Engine { node, peers: peers.clone(), refused_by: BTreeSet::new() };
         engine.update_peers()?;
         let member = Self { url, peers, commands: inputs.sender(), task: tokio::spawn(engine.run(inputs)) };
         if let Some(seed) = seed {

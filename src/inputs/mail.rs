@@ -13,11 +13,13 @@ use bytes::Bytes;
 use rustc_hash::FxHashMap;
 
 use super::Input;
+use super::restarts::{Queues, Restarts, Step};
 use crate::engine::Engine;
 use crate::id::MemberId;
 use crate::proto::connection::unreachable::Setback;
 use crate::raftpb::Priority;
 use crate::requests::Responder;
+use crate::rules::Rule;
 use crate::shared::account::LossReport;
 use crate::shared::application::ReadsLinks;
 use crate::shared::receive::inlet::Inlet;
@@ -65,6 +67,7 @@ struct State<T> {
     queues: [Queue<T>; CLASSES],
     /// The report of each `Loss` in the queue.
     losses: Losses,
+    restarts: Restarts<T>,
     links: Vec<Weak<Inlet>>,
     is_stopped: bool,
     waker: Waker,
@@ -124,7 +127,40 @@ impl<T> State<T> {
     }
 
     fn has_no_input(&self) -> bool {
-        self.queues.iter().all(|queue| queue.inputs.is_empty())
+        self.queues.iter().all(|queue| queue.inputs.is_empty()) && !self.restarts.await_engine()
+    }
+
+    fn push_request(&mut self, priority: Priority, request: Input<T>) {
+        let queue = self.queue(priority.into());
+        if let Input::Request { body, .. } = &request {
+            queue.counts.request_bytes += body.len();
+            queue.counts.bytes += body.len();
+        }
+        queue.inputs.push_back(request);
+    }
+
+    /// Reports the restarts whose former messages the engine has taken, and releases what has waited for those reports.
+    #[cold]
+    fn advance_restarts(&mut self, lists: &[VecDeque<Input<T>>; CLASSES], taken: &mut Taken) {
+        let classes = [Class::Urgent as usize, Class::Bulk as usize];
+        let queues = Queues {
+            is_mail_empty: classes.map(|class| self.queues[class].inputs.is_empty()),
+            is_ready_empty: classes.map(|class| lists[class].is_empty()),
+        };
+        for step in self.restarts.advance(queues) {
+            match step {
+                Step::Report(peer) => self.push_event(Input::Restarted { peer }),
+                Step::Release(peer, held) => {
+                    taken.refused.push(peer);
+                    for (priority, input) in held {
+                        match input {
+                            Input::Request { .. } => self.push_request(priority, input),
+                            event => self.push_event(event),
+                        }
+                    }
+                }
+            }
+        }
     }
 }
 
@@ -135,6 +171,7 @@ impl<T> Mail<T> {
         let state = State {
             queues,
             losses: Losses::default(),
+            restarts: Restarts::new(),
             links: Vec::new(),
             is_stopped: false,
             waker: Waker::noop().clone(),
@@ -148,6 +185,9 @@ impl<T> Mail<T> {
     pub(super) fn take(&self, lists: &mut [VecDeque<Input<T>>; CLASSES], losses: &mut Losses) -> Taken {
         let mut taken = Taken::default();
         let mut state = self.state.lock();
+        if state.restarts.await_engine() {
+            state.advance_restarts(lists, &mut taken);
+        }
         if lists[Class::Urgent as usize].is_empty() && !state.losses.is_empty() {
             debug_assert!(losses.is_empty(), "each report leaves with its input");
             mem::swap(&mut state.losses, losses);
@@ -184,9 +224,10 @@ impl<T> Mail<T> {
         let mut state = self.state.lock();
         state.is_closed = true;
         let items = state.queues.each_mut().map(|queue| mem::take(&mut queue.inputs));
+        let restarts = mem::replace(&mut state.restarts, Restarts::new());
         // Dropping an item may run the application's code, or send a refusal.
         drop(state);
-        drop(items);
+        drop((items, restarts));
         self.release_senders();
     }
 
@@ -223,6 +264,9 @@ fn is_same_event<T>(one: &Input<T>, other: &Input<T>) -> bool {
 impl<T: Send + 'static> Engine for Mail<T> {
     fn receive(&self, from: MemberId, priority: Priority, messages: &[Bytes]) -> usize {
         let taken = self.post((), |state, ()| {
+            if state.restarts.holds_messages_of(from) {
+                return 0;
+            }
             let queue = state.queue(priority.into());
             if queue.counts.messages >= MESSAGES_MAX || queue.counts.bytes >= BYTES_MAX {
                 if !queue.refused.contains(&from) {
@@ -253,7 +297,11 @@ impl<T: Send + 'static> Engine for Mail<T> {
     }
 
     fn report_connected(&self, peer: MemberId, priority: Priority) {
-        let _ = self.post(Input::Connected { peer, priority }, State::push_event);
+        let _ =
+            self.post(Input::Connected { peer, priority }, |state, event| match state.restarts.held(peer) {
+                Some(held) => held.push((priority, event)),
+                None => state.push_event(event),
+            });
     }
 }
 
@@ -270,16 +318,17 @@ impl<T: Send + 'static> ReadsLinks for Mail<T> {
     }
 
     fn post_request(&self, from: MemberId, priority: Priority, body: Bytes, responder: Responder) {
-        let bytes = body.len();
         // A request that is returned is dropped after the lock, which refuses it.
         let _ = self.post(Input::Request { from, body, responder }, |state, request| {
-            let queue = state.queue(priority.into());
-            if queue.counts.request_bytes >= BYTES_MAX {
+            let waiting =
+                state.queue(priority.into()).counts.request_bytes + state.restarts.held_request_bytes();
+            if waiting >= BYTES_MAX {
                 return Some(request);
             }
-            queue.counts.request_bytes += bytes;
-            queue.counts.bytes += bytes;
-            queue.inputs.push_back(request);
+            match state.restarts.held(from) {
+                Some(held) => held.push((priority, request)),
+                None => state.push_request(priority, request),
+            }
             None
         });
     }
@@ -287,6 +336,7 @@ impl<T: Send + 'static> ReadsLinks for Mail<T> {
     fn post_loss(&self, peer: MemberId, priority: Priority, report: LossReport) {
         let _ = self.post(report, |state, report| {
             state.losses.insert((peer, priority), report);
+            state.restarts.withdraw_connected(peer, priority);
             state.push_event(Input::Loss { peer, priority });
         });
     }
@@ -315,8 +365,22 @@ impl<T: Send + 'static> ReadsLinks for Mail<T> {
         let _ = self.post(input, State::push_event);
     }
 
+    fn begin_restart(&self, peer: MemberId, is_new_barrier: bool) {
+        if Rule::RestartIsBarrier.holds() {
+            // The requests that are returned are dropped after the lock.
+            let _ = self.post((), |state, ()| state.restarts.begin(peer, is_new_barrier));
+        }
+    }
+
     fn report_restart(&self, peer: MemberId) {
-        let _ = self.post(Input::Restarted { peer }, State::push_event);
+        let _ = self.post((), |state, ()| match Rule::RestartIsBarrier.holds() {
+            true => state.restarts.handle_barrier(peer),
+            false => state.push_event(Input::Restarted { peer }),
+        });
+    }
+
+    fn awaits_restart(&self, peer: MemberId) -> bool {
+        self.state.lock().restarts.has_begun(peer)
     }
 
     fn report_duplicate(&self, peer: MemberId, first: &str, second: &str) {

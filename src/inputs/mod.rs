@@ -14,6 +14,7 @@ pub(crate) mod intake;
 mod links;
 mod mail;
 mod peers;
+mod restarts;
 #[cfg(feature = "tokio")]
 pub(crate) mod task;
 mod thread;
@@ -109,12 +110,14 @@ pub enum Input<T = ()> {
         /// Why the dial has failed.
         reason: UnreachableReason,
     },
-    /// The peer is another process than at its last connection, so it may have lost what it had in memory. `Connected` follows.
+    /// The peer is another process than at its last connection, so it may have lost what it had in memory. All messages and requests
+    /// of the former process come before this, in both priorities. Those of the new process and its `Connected` follow.
     Restarted {
         /// The peer.
         peer: MemberId,
     },
-    /// A peer has removed this member with [`Peers::remove_peer`]. This is repeated every 10 s.
+    /// A peer has called [`Peers::remove_peer`] for this member. This is repeated every 10 s. One peer may be wrong, so
+    /// [stop only if a majority says so](crate::manual::guide#when-to-stop).
     Removed {
         /// That peer.
         by: MemberId,

@@ -9,6 +9,7 @@ use super::conn::Conn;
 use super::deadlines::DeadlineGuard;
 use super::head::NoHead;
 use crate::event::DialError;
+use crate::proto::handshake::start::start_of;
 use crate::proto::http::body::{BodyDecoder, BodyState, Marks};
 use crate::proto::http::head::{Framing, HeadError, HeadSearch, LinkAnswer, ResponseHead};
 use crate::runtime::clock;
@@ -75,6 +76,11 @@ impl Answer {
         let head = HeadSearch::response().find(&self.head).map_err(NoAnswer::malformed)?;
         let head = head.ok_or_else(|| NoAnswer::malformed(HeadError::Malformed))?;
         ResponseHead::parse_link_answer(head).map_err(NoAnswer::malformed)
+    }
+
+    /// The process that has responded, if the response names it.
+    pub(crate) fn start(&self) -> Option<u64> {
+        start_of(HeadSearch::response().find(&self.head).ok()??)
     }
 
     pub(crate) fn rest(&self) -> &[u8] {

@@ -139,6 +139,15 @@ impl ReadLoop {
         self.with_state(|inlet, _, state| inlet.leave_to_core(state, Ok(())));
     }
 
+    /// Closes the connection, and delivers nothing more of it.
+    pub(super) fn abandon(&self) {
+        if let Some((inlet, socket)) = &*self.connection.borrow() {
+            inlet.abandon();
+            socket.shutdown();
+            self.time_out(ReadError::Eof);
+        }
+    }
+
     /// The caller shuts the connection down.
     pub(super) fn time_out(&self, error: ReadError) {
         self.timed_out.set(Some(error));
@@ -245,6 +254,9 @@ impl ReadLoop {
             receiver.decoder.begin_read(now, std::mem::take(lent), count)?;
             self.offers.handle_read(self.kind, now, count, count < room);
         }
+        if inlet.is_abandoned() {
+            return Err(ReadError::Eof);
+        }
         // All streams of a transport share one batch on a core: it is empty again before another task runs.
         let shared_batch = &context.batches[self.kind as usize];
         let mut batch = shared_batch.take().unwrap_or_default();
@@ -273,7 +285,9 @@ impl ReadLoop {
         let Some(socket) = inlet.socket.as_ref().filter(|_| !inlet.needs_core()) else { return false };
         if let Some(engine) = self.peer.transport.shared.application.reading_engine() {
             let has_waiting = self.offers.with_delivery(|delivery| delivery.lists.left_of(self.kind) > 0);
-            return engine.presence().is_present() && !(has_waiting && Rule::EngineReadsAfterCore.holds());
+            return engine.presence().is_present()
+                && !(has_waiting && Rule::EngineReadsAfterCore.holds())
+                && !engine.awaits_restart(inlet.peer.id);
         }
         // A stalled runtime must not be given one link after another.
         let last_reader = self.last_reader.borrow();
@@ -311,7 +325,7 @@ impl ReadLoop {
             }
             // This also grants the credit that the signals allow.
             self.offers.with_delivery(|delivery| {
-                if let Some((arrival, mut batch)) = news.for_core {
+                if let Some((arrival, mut batch)) = news.for_core.filter(|_| !inlet.is_abandoned()) {
                     delivery.receive(arrival, &mut batch);
                 }
             });

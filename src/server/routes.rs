@@ -1,13 +1,12 @@
 //! Requests that need no authentication: probes, and paths of the application.
 
-use std::time::Instant;
-
 use bytes::Bytes;
 
 use super::limits::Permit;
 use super::serve::{Response, Served, WRITE_TIMEOUT};
 use crate::peer::probe::wall_time;
 use crate::proto::handshake::Refusal;
+use crate::proto::handshake::start::{add_start, asks_for_start};
 use crate::proto::http::head::{Framing, HeadWriter, RequestHead, WholeHead, name};
 use crate::proto::limiter::Sender;
 use crate::proto::probe::write_probe_answer;
@@ -27,10 +26,15 @@ const PROBE_BODY_BYTES_MAX: usize = 64 << 10;
 impl Served<'_> {
     /// Responds to a probe, with any method and headers ("Probing: the server" in [the protocol](crate::manual::protocol)).
     pub(super) async fn probe(&mut self, request: &RequestHead<'_>) -> Result<Response, Refusal> {
-        if !self.endpoint.limits.probes.borrow_mut().take(PROBES, Instant::now()) {
+        if !self.endpoint.limits.probes.borrow_mut().take(PROBES, clock::now()) {
             return Err(Refusal::Busy);
         }
         self.read_body(request, PROBE_BODY_BYTES_MAX).await?;
+        if asks_for_start(request, &self.endpoint.shared.own) {
+            let mut response = self.no_content(request, false);
+            add_start(&mut response.head, self.endpoint.shared.start);
+            return Ok(response);
+        }
         let (keep_alive, is_head) = (self.may_keep_alive(request), request.method == "HEAD");
         let mut head = Vec::with_capacity(256);
         write_probe_answer(&mut head, wall_time(), request.version_minor, keep_alive, is_head);

@@ -21,6 +21,7 @@ use crate::proto::snapshot::{
 use crate::raft::{Origin, Raft, Via};
 use crate::raftpb::{ClassCounts, Message, MessageType};
 use crate::runtime::clock::now_unix_s;
+use crate::shared::groups::OpenGroup;
 use crate::snapshot::{SinkError, SnapshotSink};
 use crate::transfer::{
     Ended, LOCAL_WAIT, PART_BYTES_MIN, PartialSnapshot, Receiving, Slot, SlotKind, StallTimeout, WriteBehind,
@@ -79,10 +80,11 @@ impl Served<'_> {
                 return Err(refusal);
             }
         };
-        let peer = MemberId(message.from());
-        let metrics = endpoint.shared.metrics.of(peer);
+        let metrics = endpoint.shared.metrics.of(MemberId(message.from()));
         metrics.received_bytes.add(bytes as u64);
-        let recipient = endpoint.recipient(&mut message).inspect_err(|_| {
+        let admitted = self.admit_sender(request, &message).await;
+        let addressed = admitted.and_then(|sender| Ok((sender, endpoint.recipient(&mut message)?)));
+        let (peer, recipient) = addressed.inspect_err(|_| {
             metrics.snapshot_receive_failures.add(1);
         })?;
         if !message.is(MessageType::MsgSnap) {
@@ -98,7 +100,7 @@ impl Served<'_> {
         let refusal = Some(Refusal::SnapshotProcess("the application panicked".to_owned()));
         let mut receipt =
             Receipt { endpoint, recipient, metrics, receiving, identity, offset, began, refusal };
-        let result = self.take_database(&mut receiver, &receipt, message).await;
+        let result = self.take_database(request, &mut receiver, &receipt, message).await;
         receipt.refusal = result.as_ref().err().cloned();
         result
     }
@@ -145,16 +147,23 @@ impl Served<'_> {
 
     async fn take_database(
         &mut self,
+        request: &RequestHead<'_>,
         receiver: &mut SnapshotReceiver,
         receipt: &Receipt<'_>,
         message: Message,
     ) -> Result<(), Refusal> {
         let endpoint = self.endpoint;
         let from = MemberId(message.from());
-        if let Err(implausible) = screen(&message, receipt.recipient.id, from) {
+        let sender = receipt.receiving.peer;
+        let config = &endpoint.shared.config;
+        let screened = match &receipt.recipient.group {
+            Some(group) => group.screen(&message, sender, config),
+            None => screen(&message, config.id, sender),
+        };
+        if let Err(implausible) = screened {
             // Raft would refuse the message too, but only after gigabytes were written.
             let reason = RejectReason::Implausible(implausible);
-            endpoint.report_rejected(receipt.receiving.peer, ClassCounts::of(message.class(), 1), reason);
+            endpoint.report_rejected(sender, ClassCounts::of(message.class(), 1), reason);
             return Err(Refusal::SnapshotProcess(implausible.to_string()));
         }
         if receipt.recipient.raft.is_id_removed(from) {
@@ -179,7 +188,9 @@ impl Served<'_> {
             }
         }
         receipt.metrics.received_bytes.add(receipt.bytes());
-        let origin = Origin { peer: receipt.receiving.peer, via: Via::Snapshot, proposals: false };
+        // The sender may have been displaced during the transfer.
+        self.admit_process(request).await?;
+        let origin = Origin { peer: sender, via: Via::Snapshot, proposals: false };
         let mut batch = vec![message];
         receipt.recipient.raft.process(origin, &mut batch);
         if batch.is_empty() {
@@ -247,9 +258,7 @@ fn announced(request: &RequestHead<'_>, bytes_max: u64) -> Result<(Option<Snapsh
 /// The recipient of a snapshot: the transport's own raft, or a group's raft.
 struct Recipient {
     raft: Arc<dyn Raft>,
-    /// The recipient's id in the group.
-    id: MemberId,
-    is_group: bool,
+    group: Option<Arc<OpenGroup>>,
 }
 
 impl Endpoint {
@@ -261,14 +270,14 @@ impl Endpoint {
                 .application
                 .raft()
                 .ok_or_else(|| Refusal::SnapshotProcess("an engine takes no snapshots".to_owned()))?;
-            return Ok(Recipient { raft: Arc::clone(raft), id: shared.config.id, is_group: false });
+            return Ok(Recipient { raft: Arc::clone(raft), group: None });
         };
         *message = of_replica;
         let Some(group) = shared.groups.get(id) else {
             shared.application.raft().inspect(|raft| raft.unknown_group(id, message));
             return Err(Refusal::SnapshotProcess(format!("group {} is not open", id.0)));
         };
-        Ok(Recipient { raft: Arc::clone(&group.raft), id: group.replica, is_group: true })
+        Ok(Recipient { raft: Arc::clone(&group.raft), group: Some(group) })
     }
 }
 
@@ -301,7 +310,7 @@ impl Receipt<'_> {
         }
         let raft = Arc::clone(&self.recipient.raft);
         let message = message.clone();
-        let is_empty = self.recipient.is_group && self.receiving.size == Some(0);
+        let is_empty = self.recipient.group.is_some() && self.receiving.size == Some(0);
         let make =
             move || if is_empty { Ok(Box::new(NoDatabase) as _) } else { raft.snapshot_sink(&message) };
         let helpers = self.endpoint.cores.snapshots().helpers(shared.config.snapshot_low_priority);

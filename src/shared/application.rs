@@ -66,7 +66,15 @@ pub(crate) trait ReadsLinks: Engine {
 
     fn report_setback(&self, peer: MemberId, setback: Setback);
 
+    /// Another process of the peer gets a link. One call of [`ReadsLinks::report_restart`] follows if `is_new_barrier`. Otherwise
+    /// the next one covers this restart too.
+    fn begin_restart(&self, peer: MemberId, is_new_barrier: bool);
+
+    /// The engine has received the last message of the former process.
     fn report_restart(&self, peer: MemberId);
+
+    /// True until the engine has taken the report of the peer's last restart. It must not read the new links before.
+    fn awaits_restart(&self, peer: MemberId) -> bool;
 
     fn report_duplicate(&self, peer: MemberId, first: &str, second: &str);
 

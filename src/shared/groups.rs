@@ -5,9 +5,12 @@ use std::sync::{Arc, RwLockReadGuard};
 use rustc_hash::FxHashMap;
 use smallvec::SmallVec;
 
+use crate::config::Config;
 use crate::error::GroupError;
 use crate::id::{GroupId, MemberId};
+use crate::proto::codec::{Implausible, is_forwarded, screen};
 use crate::raft::Raft;
+use crate::raftpb::Message;
 use crate::sync::RwLock;
 
 /// Limit on the open groups. Each takes about 250 bytes.
@@ -79,6 +82,23 @@ impl OpenGroup {
     /// The member that hosts a replica.
     pub(crate) fn home_of(&self, replica: MemberId) -> Option<MemberId> {
         self.homes().iter().find(|(other, _)| *other == replica).map(|(_, home)| *home)
+    }
+
+    /// Checks a message that `sender` has sent for one of its replicas. With a TLS verifier, no member may speak for a replica that
+    /// is known to be elsewhere. Without one that is allowed, so a replica can move before all members know of it.
+    pub(crate) fn screen(
+        &self,
+        message: &Message,
+        sender: MemberId,
+        config: &Config,
+    ) -> Result<(), Implausible> {
+        let from = MemberId(message.from());
+        let has_verifier = config.tls.as_ref().is_some_and(|tls| tls.verifier.is_some());
+        let is_elsewhere = has_verifier && self.home_of(from).is_some_and(|home| home != sender);
+        if is_elsewhere && !is_forwarded(message) {
+            return Err(Implausible::From);
+        }
+        screen(message, self.replica, from)
     }
 
     /// Sets the member that hosts a replica, or removes the replica.

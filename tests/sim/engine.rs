@@ -129,6 +129,10 @@ impl Engine {
     fn handle(&self, input: Input<Job>, world: Option<&World>) {
         let application = Application { member: self.member, group: None };
         let pair_to = |peer| [self.member, index_of(peer).expect("it is a member")];
+        if let Input::Message { from, bytes: body, .. } | Input::Request { from, body, .. } = &input {
+            let [to, from] = pair_to(*from);
+            ledger(|ledger| ledger.check_process([from, to], &of_body(body)));
+        }
         match input {
             Input::Message { from, priority, bytes } => {
                 let [to, from] = pair_to(from);
@@ -149,7 +153,9 @@ impl Engine {
             }
             Input::Restarted { peer } => {
                 assert!(crate::chance::tally().contains_key("restarts"), "{peer} has not restarted");
-                note("inputs of restarts", pair_to(peer));
+                let [to, from] = pair_to(peer);
+                note("inputs of restarts", [to, from]);
+                ledger(|ledger| ledger.report_restart([from, to]));
             }
             Input::Removed { .. } | Input::DuplicateId { .. } => {
                 panic!("no process of this world is shut out")

@@ -37,6 +37,12 @@ pub(crate) struct Ledger {
     pub(crate) confirmed: Vec<usize>,
     /// The events that engines were promised, and have not got yet.
     pub(crate) awaited: HashSet<(Pair, Priority, Awaited)>,
+    /// The receiver has removed the sender at some time.
+    pub(crate) removed: HashSet<Pair>,
+    /// For each member, how often it has restarted.
+    processes: [usize; 3],
+    /// For each engine with inputs, the process of a peer's last message, and whether `Restarted` has followed that message.
+    heard: HashMap<Pair, (usize, bool)>,
     logs: HashMap<(Pair, Topic), Log>,
     /// The events of the current turn that concern a stream's connections.
     pub(crate) stream_events: Vec<((MemberId, StreamKind), Event)>,
@@ -61,6 +67,8 @@ pub(crate) struct Run {
     pair: Pair,
     topic: Topic,
     numbers: Range<usize>,
+    /// The sender had restarted so often.
+    process: usize,
     /// How many of them a stream has accepted, and for which connection. They have none if they wait for the first link.
     accepted: usize,
     end: Option<End>,
@@ -93,7 +101,14 @@ impl Ledger {
             run,
             is_delivered: false,
         }));
-        self.runs.push(Run { pair, topic, numbers, accepted: 0, end: None });
+        self.runs.push(Run {
+            pair,
+            topic,
+            numbers,
+            process: self.processes[pair[0]],
+            accepted: 0,
+            end: None,
+        });
         (run, messages)
     }
 
@@ -125,6 +140,25 @@ impl Ledger {
     pub(crate) fn restart(&mut self, member: usize) {
         self.begin_close(&[0, 1, 2].map(|to| [member, to]));
         self.awaited.retain(|([from, _], ..)| *from != member);
+        self.processes[member] += 1;
+        self.heard.retain(|[_, to], _| *to != member);
+    }
+
+    /// An engine with inputs has taken `Restarted`.
+    pub(crate) fn report_restart(&mut self, pair: Pair) {
+        self.heard.entry(pair).and_modify(|(_, has_restarted)| *has_restarted = true);
+    }
+
+    /// An engine with inputs has taken this message. `Restarted` is between two messages exactly if their processes differ.
+    pub(crate) fn check_process(&mut self, pair: Pair, message: &Message) {
+        let process = self.run_of(number_of(message)).process;
+        let Some((before, has_restarted)) = self.heard.insert(pair, (process, false)) else { return };
+        // The transport forgets the processes of a peer that is removed.
+        let is_excused = process > before && self.removed.contains(&pair);
+        assert!(
+            has_restarted == (process != before) && process >= before || is_excused,
+            "{pair:?}: process {process} follows {before}, with `Restarted`: {has_restarted}"
+        );
     }
 
     /// A message arrives whole, once, and where it was sent to. The handler of a request does not learn its topic.

@@ -13,6 +13,7 @@
 //! | `ledger` | what became of each message, and the checks of the delivery contract |
 //! | `world` | the members, and the order of their turns |
 //! | `run` | a random run, and the checks of its recovery |
+//! | `twins/` | random runs in which several processes have one ID |
 //! | `scenarios/` | short runs with exact results, which notice each rule that is switched off |
 //!
 //! `RAFTRING_SIM_SEEDS` is a number of seeds, or a range such as `17..20`. `RAFTRING_SIM_PRINT=1` prints the steps.
@@ -28,6 +29,7 @@ mod proxy;
 mod run;
 mod scenarios;
 mod socket;
+mod twins;
 mod waits;
 mod watch;
 mod wire;
@@ -61,17 +63,17 @@ fn seeds(count: u64) -> Range<u64> {
 }
 
 /// Returns `None` if the run fails. It has a new thread, because the transport and the simulator keep state there.
-fn run_seed(seed: u64) -> Option<Tally> {
+fn run_seed(seed: u64, play: fn()) -> Option<Tally> {
     let run = move || {
         chance::seed(seed);
-        run::run(Plan::draw());
+        play();
         chance::tally()
     };
     thread::Builder::new().name(format!("seed {seed}")).spawn(run).expect("a thread starts").join().ok()
 }
 
 /// Runs the seeds on all CPUs, and returns the sum of their tallies.
-fn run_seeds(seeds: Range<u64>) -> Tally {
+fn run_seeds(seeds: Range<u64>, play: fn()) -> Tally {
     let seeds = Mutex::new(seeds);
     let outcomes = Mutex::new(BTreeMap::new());
     let next_seed = || seeds.lock().expect("no panic").next();
@@ -79,7 +81,7 @@ fn run_seeds(seeds: Range<u64>) -> Tally {
         for _ in 0..thread::available_parallelism().map_or(1, usize::from) {
             scope.spawn(|| {
                 while let Some(seed) = next_seed() {
-                    let outcome = run_seed(seed);
+                    let outcome = run_seed(seed, play);
                     outcomes.lock().expect("no panic").insert(seed, outcome);
                 }
             });
@@ -96,24 +98,43 @@ fn run_seeds(seeds: Range<u64>) -> Tally {
     sum
 }
 
+fn run_with_faults() {
+    run::run(Plan::draw());
+}
+
+fn assert_covers(tally: &Tally, covered: &str) {
+    for what in covered.split(", ") {
+        assert!(tally.get(what).is_some_and(|count| *count > 0), "no run has covered {what}");
+    }
+}
+
 #[test]
 fn members_survive_faults_of_the_wire() {
-    run_seeds(seeds(20));
+    run_seeds(seeds(20), run_with_faults);
 }
 
 #[test]
 #[ignore = "long"]
 fn members_meet_and_survive_every_kind_of_fault() {
-    let tally = run_seeds(seeds(300));
-    for what in COVERED.split(", ") {
-        assert!(tally.get(what).is_some_and(|count| *count > 0), "no run has covered {what}");
-    }
+    let tally = run_seeds(seeds(300), run_with_faults);
+    assert_covers(&tally, COVERED);
     assert_eq!(tally["bytes that compression has saved"] > 0, cfg!(feature = "zstd"));
+}
+
+#[test]
+fn one_process_speaks_for_a_member() {
+    run_seeds(seeds(4), twins::run);
+}
+
+#[test]
+#[ignore = "long"]
+fn one_process_speaks_for_a_member_in_every_kind_of_schedule() {
+    assert_covers(&run_seeds(seeds(40), twins::run), twins::COVERED);
 }
 
 #[test]
 fn the_same_seed_is_the_same_run() {
     for seed in seeds(5) {
-        assert_eq!(run_seed(seed), run_seed(seed), "seed {seed}");
+        assert_eq!(run_seed(seed, run_with_faults), run_seed(seed, run_with_faults), "seed {seed}");
     }
 }

@@ -4,7 +4,6 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::mem::take;
 use std::sync::Arc;
-use std::task::Waker;
 use std::time::{Duration, Instant};
 
 use raftring::simulation::Member;
@@ -16,7 +15,7 @@ use crate::engine::Engine;
 use crate::ledger::ledger;
 use crate::load::{GROUPS, replica};
 use crate::plan::Plan;
-use crate::socket::{DEAD_PORT, KERNEL, RUNNING, Socket, address};
+use crate::socket::{DEAD_PORT, KERNEL, address, turn};
 use crate::watch::Watch;
 use crate::wire::{End, network};
 
@@ -118,22 +117,14 @@ impl Node {
 
     /// Runs a turn of the core, with `task` as a task of the application, and checks what has become of the connections.
     pub(crate) fn turn(&self, task: impl FnOnce()) {
-        let outer = RUNNING.replace(Some(self.index));
         let keeps_streams = self.plan.keeps_streams[self.index];
         if keeps_streams {
             Rule::switch_off(Some(Rule::StreamRetriesLink));
         }
-        network(|network| take(&mut network.waiting[self.index])).into_iter().for_each(Waker::wake);
-        self.member.turn(|| {
-            for end in network(|network| take(&mut network.backlogs[self.index])) {
-                self.member.accept(Arc::new(Socket(end)), address(end.other().member(), 50_000));
-            }
-            task();
-        });
+        turn(self.index, &self.member, task);
         if keeps_streams {
             Rule::switch_off(None);
         }
-        RUNNING.set(outer);
 
         let events = ledger(|ledger| take(&mut ledger.stream_events));
         for (&(to, kind), watch) in &self.streams {

@@ -62,6 +62,7 @@ impl Network {
         if is_request && is_urgent_blocked && find(bytes, b"/message/").is_some() {
             self.inject(end.connection, Fault::Reset);
         } else if is_request
+            && plan.http_1_0 > 0.0
             && !plan.may_link(from, to)
             && let Some(at) = find(bytes, b"HTTP/1.1").filter(|_| chance(plan.http_1_0))
         {

@@ -88,6 +88,7 @@ fn apply_load(world: &mut World) {
             restart(world, member);
         } else if chance(removals) {
             let peer = (member + random(1..plan.members())) % plan.members();
+            ledger(|ledger| ledger.removed.insert([peer, member]));
             close(world, member, Some(peer));
             world.nodes[member].add_peer_at(peer, elapsed() + one_of(&[ms(0), ms(500)]));
         } else if chance(pauses) {

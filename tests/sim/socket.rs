@@ -2,14 +2,15 @@
 
 use std::cell::Cell;
 use std::io::{self, ErrorKind};
+use std::mem::take;
 use std::net::{IpAddr, Shutdown, SocketAddr};
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use raftring::buf::Chain;
 use raftring::proto::connection::Retransmitting;
-use raftring::simulation::{SimulatedKernel, SimulatedSocket, advance, now};
+use raftring::simulation::{Member, SimulatedKernel, SimulatedSocket, advance, now};
 
 use crate::chance::{count, note, random, us};
 use crate::wire::{End, network};
@@ -24,7 +25,7 @@ pub(crate) const KERNEL: SimulatedKernel = SimulatedKernel { connect, random: ||
 
 thread_local! {
     /// The member whose core has a turn.
-    pub(crate) static RUNNING: Cell<Option<usize>> = const { Cell::new(None) };
+    static RUNNING: Cell<Option<usize>> = const { Cell::new(None) };
     /// What other threads do during the next write, while its sender holds the encoder's lock.
     pub(crate) static DURING_WRITE: Cell<Option<Box<dyn FnOnce()>>> = const { Cell::new(None) };
 }
@@ -33,12 +34,26 @@ pub(crate) fn address(member: usize, port: u16) -> SocketAddr {
     ([10, 0, 0, member as u8], port).into()
 }
 
+/// Runs a turn of the core on this host, which first accepts its connections and then runs `task`.
+pub(crate) fn turn(host: usize, member: &Member, task: impl FnOnce()) {
+    let outer = RUNNING.replace(Some(host));
+    network(|network| take(&mut network.waiting[host])).into_iter().for_each(Waker::wake);
+    member.turn(|| {
+        for end in network(|network| take(&mut network.backlogs[host])) {
+            member.accept(Arc::new(Socket(end)), address(end.other().member(), 50_000));
+        }
+        task();
+    });
+    RUNNING.set(outer);
+}
+
 fn connect(address: SocketAddr) -> io::Result<Arc<dyn SimulatedSocket>> {
     let from = RUNNING.get().expect("only a core dials");
     let IpAddr::V4(ip) = address.ip() else { panic!("{address} is no member's") };
     let to = usize::from(ip.octets()[3]);
     let plan = network(|network| network.plan);
-    if address.port() == DEAD_PORT || plan.undialled == Some(to) || plan.strikes(plan.refuse) {
+    let is_dead = address.port() == DEAD_PORT || network(|network| network.refuses[to]);
+    if is_dead || plan.undialled == Some(to) || plan.strikes(plan.refuse) {
         note("refused connects", (from, to));
         return Err(ErrorKind::ConnectionRefused.into());
     }

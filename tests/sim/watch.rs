@@ -81,8 +81,14 @@ impl Watch {
         let member = end.member();
         let has_reading_engine = network(|network| network.plan.faces[member].is_some());
         let was_held = *error == ReadError::Connection(ErrorKind::ConnectionAborted);
-        end.other().with_pipe(|pipe| pipe.is_decoded = !has_reading_engine && !was_held);
+        // So does a connection whose process has exited, or seems so after a flipped bit, when another process is admitted.
+        let pair = end.with(|connection| connection.members);
+        let may_be_former =
+            end.other().with_pipe(|pipe| pipe.is_abandoned) || network(|it| it.has_corrupt(pair));
+        let was_displaced = may_be_former && end.is_shut_down() && *error == ReadError::Eof;
+        end.other().with_pipe(|pipe| pipe.is_decoded = !has_reading_engine && !was_held && !was_displaced);
         let (what, is_explained) = match error {
+            ReadError::Eof if was_displaced => ("connections of displaced processes", true),
             ReadError::Eof if has_reading_engine && end.is_shut_down() => ("closed unread links", true),
             ReadError::Eof => ("orderly ends", end.other().with_pipe(|pipe| pipe.may_end_in_order)),
             ReadError::UnexpectedEof | ReadError::Connection(_) => ("broken connections", true),

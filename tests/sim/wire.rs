@@ -16,6 +16,9 @@ use crate::chance::{chance, count, elapsed, ms, note, one_of, random};
 use crate::ledger::Pair;
 use crate::plan::Plan;
 
+/// A member of the world has the host with its index, and the other hosts are for twins.
+pub(crate) const HOSTS: usize = 6;
+
 thread_local! {
     static NETWORK: RefCell<Network> = RefCell::default();
 }
@@ -29,9 +32,11 @@ pub(crate) struct Network {
     pub(crate) plan: Plan,
     pub(crate) connections: Vec<Connection>,
     /// For each member, the connections that it has not accepted yet.
-    pub(crate) backlogs: [Vec<End>; 3],
+    pub(crate) backlogs: [Vec<End>; HOSTS],
     /// For each member, the tasks that wait for a socket.
-    pub(crate) waiting: [Vec<Waker>; 3],
+    pub(crate) waiting: [Vec<Waker>; HOSTS],
+    /// For each host, true if nothing listens there.
+    pub(crate) refuses: [bool; HOSTS],
     /// Each request for the `message` stream is reset.
     pub(crate) is_urgent_blocked: bool,
     events: BinaryHeap<Reverse<(Instant, Event)>>,

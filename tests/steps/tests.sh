@@ -13,7 +13,7 @@ heavy=(
     # The largest sizes.
     a_fan_out_to_128_followers the_most_shards_are_backed_up
     threads_and_file_descriptors_do_not_grow a_low_soft_limit_is_raised
-    a_thousand_puts_replicate the_first_process_wins_every_race a_backup_finds_shards_that_have_moved
+    a_thousand_puts_replicate a_backup_finds_shards_that_have_moved
     # raft_server's log, and its duties beside etcd.
     alone:: containers:: duties:: joining:: mixed::a_ mixed::one_etcd mixed::two_etcd power:: restarts::a_member_away
     # The storage of the openraft adapters.

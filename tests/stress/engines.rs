@@ -27,6 +27,7 @@ impl Application {
             Input::Unreachable { .. } => self.world.count("reports: Unreachable"),
             Input::Restarted { peer } => {
                 self.world.count("reports: Restarted");
+                self.world.history().restarts.push((peer.0, self.setup.id, tick()));
                 let starts = self.world.history().starts.iter().filter(|(id, _)| *id == peer.0).count();
                 if starts < 2 {
                     self.world.violate("only a restart is reported as one", format!("member {peer}"));

@@ -114,6 +114,8 @@ pub(crate) struct History {
     pub(crate) faults: Vec<InjectedFault>,
     /// Each start of a member follows the end of all threads of its former transport.
     pub(crate) starts: Vec<(Id, Tick)>,
+    /// Each `Input::Restarted`: the member that has restarted, and the one whose engine has taken the input.
+    pub(crate) restarts: Vec<(Id, Id, Tick)>,
     /// The time from the first `Settle` to the last, if the run has got that far.
     pub(crate) settled: Option<Span>,
     pub(crate) notes: Vec<Note>,

@@ -30,6 +30,7 @@ mod requests;
 mod run;
 mod schedules;
 mod senders;
+mod twins;
 mod world;
 
 use std::ops::Range;

@@ -57,8 +57,7 @@ fn come_and_go(id: u64, seed: &str) {
     first.add_peer(SEED, [seed]).expect("it is valid");
     wait_for(&mut both, |input| matches!(input, Input::Connected { priority: Priority::Bulk, .. }));
     clone.add_peer(SEED, [seed]).expect("it is valid");
-    // On a very slow machine the first process loses, so only the simulator checks which one wins.
-    wait_for(&mut both, |input| {
+    wait_for(&mut both[1..], |input| {
         matches!(input, Input::Unreachable { reason: UnreachableReason::DuplicateId, .. })
     });
     ask(None);

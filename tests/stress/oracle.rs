@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use crate::coverage::Tally;
-use crate::history::{Accepted, CloseKind, History, Violation};
+use crate::history::{Accepted, CloseKind, History, NEVER, Violation};
 use crate::losses::{LostMessage, Resumption};
-use crate::plan::{EngineKind, FlowId, Setup};
+use crate::plan::{EngineKind, FlowId, PRIORITIES, Setup};
 
 /// A failure prints this many lines of the timeline before a violation, and as many after it.
 const CONTEXT_LINES: usize = 30;
@@ -17,6 +17,7 @@ pub(crate) fn check(setup: &Setup, history: &mut History) {
         oracle.check_flow(flow);
     }
     oracle.check_closes();
+    oracle.check_restarts();
     oracle.tally.add("calm runs", usize::from(setup.is_calm()));
     let Oracle { violations, tally, .. } = oracle;
     history.violations.extend(violations);
@@ -84,6 +85,33 @@ impl Oracle<'_> {
     fn is_in_calm(&self, message: Accepted, resumption: Resumption) -> bool {
         let Some(settled) = self.history.settled else { return false };
         self.setup.is_calm() && message.call.began > settled.began && resumption.arrived < settled.ended
+    }
+
+    /// `Restarted` announces a new process. So the messages that arrive after it are of a later process than those before it.
+    fn check_restarts(&mut self) {
+        let history = self.history;
+        for &(from, to, at) in &history.restarts {
+            let mut last_before = None;
+            let mut first_after = NEVER;
+            for priority in PRIORITIES {
+                let flow = &history.flows[&FlowId { from, to, priority }];
+                for arrival in &flow.arrivals {
+                    let found = flow.accepted.binary_search_by_key(&arrival.number, |message| message.number);
+                    let Ok(sent_at) = found.map(|position| flow.accepted[position].call.began) else {
+                        continue;
+                    };
+                    if arrival.at < at {
+                        last_before = last_before.max(Some(sent_at));
+                    } else {
+                        first_after = first_after.min(sent_at);
+                    }
+                }
+            }
+            if last_before.is_some_and(|sent_at| first_after < history.next_start(from, sent_at)) {
+                let details = format!("{to} gets a message of {from} from tick {first_after} after it");
+                self.violations.push(Violation { rule: "`Restarted` is a barrier", at, details });
+            }
+        }
     }
 
     fn check_closes(&mut self) {

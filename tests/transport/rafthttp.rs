@@ -15,7 +15,7 @@
 //! | TestURLPickerPickTwice | `picking_twice_gives_the_same_url` |
 //! | TestURLPickerUpdate | `an_update_starts_the_new_list` |
 //! | TestURLPickerUnreachable | `failures_on_one_url_rotate_once` |
-//! | TestPipelineSend, TestPipelinePost | `a_post_request_is_the_one_that_go_sends`, `a_pipeline_request_is_the_same_as_from_go` |
+//! | TestPipelineSend, TestPipelinePost | `a_post_request_is_the_one_that_go_sends_and_names_its_process`, `a_pipeline_request_is_the_same_as_from_go` |
 //! | TestPipelineKeepSendingWhenPostError | `every_message_is_posted_even_if_each_post_fails` |
 //! | TestPipelineExceedMaximumServing | `four_posts_in_flight_and_sixty_four_queued_are_accepted` |
 //! | TestPipelineSendFailed | `failed_posts_are_counted_and_failed_appends_appear_in_the_follower_statistics` |

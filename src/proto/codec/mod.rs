@@ -36,6 +36,8 @@ pub use link::EncodedRun;
 pub(crate) use memory_check::fits_decoder;
 pub use message::{MessageDecoder, encode_message};
 pub use msgappv2::{MsgAppV2Decoder, MsgAppV2Encoder, encode_app_entries};
+#[cfg(feature = "io")]
+pub(crate) use screen::is_forwarded;
 pub use screen::{Implausible, screen};
 pub use sink::{SPARE_MAX, Sink, VecSink};
 pub use size::{entry_size, message_size, snapshot_size};

@@ -45,7 +45,7 @@ pub fn screen(message: &Message, local: MemberId, peer: MemberId) -> Result<(), 
 
 /// A follower forwards these to its leader with their original `from` ("Which message goes where" in
 /// [the protocol](crate::manual::protocol)).
-fn is_forwarded(message: &Message) -> bool {
+pub(crate) fn is_forwarded(message: &Message) -> bool {
     use MessageType::{MsgProp, MsgReadIndex, MsgTransferLeader};
     matches!(message.kind(), Some(MsgProp | MsgReadIndex | MsgTransferLeader))
 }

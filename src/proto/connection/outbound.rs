@@ -87,6 +87,12 @@ impl<S> Outbound<S> {
         Ticket { number: self.newest, is_link }
     }
 
+    /// No connection that waits now may replace the current one.
+    #[cfg(feature = "io")]
+    pub(crate) const fn supersede(&mut self) {
+        self.newest += 1;
+    }
+
     pub fn admit(&self, ticket: Ticket, now: Instant) -> Admission {
         if ticket.number != self.newest {
             return Admission::Superseded;

@@ -36,8 +36,8 @@ pub enum UnreachableReason {
     /// Something other than a compatible member listens at its URL.
     #[error("no compatible member listens at its URL: check the port")]
     Incompatible,
-    /// It is connected to another process that has the ID of this one.
-    #[error("it is connected to another process with this member's ID: stop one of the two")]
+    /// It takes another process for this member, usually the one that answers at the member's URL.
+    #[error("it has chosen another process with this member's ID: stop this one, or give the peer its URL")]
     DuplicateId,
 }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 use crate::proto::http::head::{Framing, HeadError, ResponseHead};
 use crate::proto::version::Version;
 
+use super::refusal::DUPLICATE;
 use super::{Identity, Precondition, loggable};
 
 /// How much of an error response's body is read: enough for a sentence.
@@ -69,8 +70,10 @@ pub enum DialRefusal {
         /// The beginning of the body, escaped for logs.
         text: String,
     },
-    /// The peer has links to another process with the local member's id.
-    #[error("the peer is connected to another process with this member's ID: stop one of the two")]
+    /// The peer takes another process for the local member.
+    #[error(
+        "the peer has chosen another process with this member's ID: stop this one, or give the peer its URL"
+    )]
     DuplicateId,
 }
 
@@ -103,6 +106,7 @@ pub fn judge(head: &ResponseHead<'_>, body: &[u8], own: &Identity) -> Result<Est
         return Err(match Precondition::of_text(body) {
             Precondition::IncompatibleVersion => DialRefusal::IncompatibleVersion,
             Precondition::ClusterIdMismatch => DialRefusal::ClusterIdMismatch,
+            Precondition::Other(text) if text == DUPLICATE => DialRefusal::DuplicateId,
             Precondition::Other(text) => DialRefusal::PreconditionFailed(text),
         });
     }

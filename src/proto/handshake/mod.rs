@@ -14,12 +14,16 @@ mod judge;
 mod refusal;
 mod request;
 mod response;
+#[cfg(feature = "io")]
+pub(crate) mod start;
 
 #[cfg(test)]
 pub(in crate::proto) use accept::tests;
 pub use accept::{Accepted, Introduction, Membership, Refused, accept};
 pub use endpoint::Endpoint;
 pub use judge::{DIAL_BODY_BYTES_MAX, DialRefusal, Established, judge, needs_body};
+#[cfg(feature = "io")]
+pub(crate) use refusal::DUPLICATE;
 pub(in crate::proto) use refusal::loggable;
 pub use refusal::{Precondition, Refusal};
 pub use request::{

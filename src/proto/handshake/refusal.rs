@@ -65,6 +65,8 @@ pub enum Refusal {
     HostTimeout,
     /// The application dropped a request for one of its paths without a response.
     HostSilent,
+    /// Another process speaks for the member that the request is from.
+    DuplicateId,
 }
 
 impl Refusal {
@@ -116,6 +118,7 @@ impl Refusal {
             Self::BodyTooLarge => (413, "the body of the request is too large"),
             Self::HostTimeout => (503, "the application did not respond in time"),
             Self::HostSilent => (500, "the application did not respond"),
+            Self::DuplicateId => (412, DUPLICATE),
         }
     }
 
@@ -124,7 +127,8 @@ impl Refusal {
     pub const fn is_clients_fault(&self) -> bool {
         !matches!(
             self,
-            Self::HostTimeout
+            Self::DuplicateId
+                | Self::HostTimeout
                 | Self::HostSilent
                 | Self::ProcessMessage
                 | Self::SnapshotProcess(_)
@@ -142,6 +146,9 @@ impl Refusal {
 /// What client and server compare: rafthttp's `errIncompatibleVersion` and `ErrClusterIDMismatch`.
 const INCOMPATIBLE_VERSION: &str = "incompatible version";
 const CLUSTER_ID_MISMATCH: &str = "cluster ID mismatch";
+
+/// The reason for which a process is refused, in a response or in the `end` frame of a link.
+pub(crate) const DUPLICATE: &str = "another process has this ID";
 
 /// Which precondition the other member does not accept: the reason of a 412.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]

@@ -48,9 +48,19 @@ pub fn write_post(
     dialect: Dialect,
     pool: &Pool,
 ) -> (Chain, usize) {
+    write_post_with(message, dialect, pool, |head, length| write_pipeline_request(head, own, url, length))
+}
+
+/// Like [`write_post`]. `write_head` gets the length of the body.
+pub(crate) fn write_post_with(
+    message: &Message,
+    dialect: Dialect,
+    pool: &Pool,
+    write_head: impl FnOnce(&mut Vec<u8>, u64),
+) -> (Chain, usize) {
     let size = message_size(message, dialect);
     let mut head = Vec::with_capacity(512);
-    write_pipeline_request(&mut head, own, url, size as u64);
+    write_head(&mut head, size as u64);
     // With a declared length the body needs no framing.
     let mut outbox = Outbox::new(pool.clone(), BodyFraming::UntilClose);
     outbox.put_slice(&head);

@@ -10,8 +10,10 @@
 //!
 //! The limit is 4,096 messages or 64 MiB (`arrivals.rs`). `peer/offers.rs` makes the offers, at least every 50 ms. With `Inputs` the
 //! destination is the engine's input queue (`inputs/mail.rs`), which takes messages until it is full.
+//!
+//! A restart of the peer is a barrier in both lists of an engine. No message after it is offered while one before it waits.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -66,6 +68,8 @@ pub(crate) struct WaitingLists {
     lists: BTreeMap<Destination, Arrivals<Message>>,
     /// An engine's lists, by [`StreamKind`].
     bytes: [Arrivals<Bytes>; 2],
+    /// For each restart that is not reported yet, the number of messages before it in each of these lists.
+    barriers: VecDeque<[usize; 2]>,
     pressure: [Backpressure; 2],
     /// For each group with a list, its next offer, and the size with which it counts in `of_groups`.
     groups: BTreeMap<Destination, (Retry, Backlog)>,
@@ -79,6 +83,7 @@ impl WaitingLists {
         Self {
             lists: BTreeMap::new(),
             bytes: Default::default(),
+            barriers: VecDeque::new(),
             pressure: StreamKind::ALL.map(pressure),
             groups: BTreeMap::new(),
             of_groups: Backlog::default(),
@@ -131,15 +136,35 @@ impl WaitingLists {
         taken
     }
 
-    /// Like [`WaitingLists::offer`], for an engine.
+    /// Like [`WaitingLists::offer`], for an engine. `take` returns how many messages it has taken.
     pub(crate) fn offer_bytes(
         &mut self,
         kind: StreamKind,
         decoded_at: Instant,
         batch: &mut Vec<Bytes>,
-        take: impl FnOnce(&mut Vec<Bytes>),
+        take: impl FnOnce(&[Bytes]) -> usize,
     ) -> Taken {
-        offer(&mut self.bytes[kind as usize], decoded_at, batch, take)
+        let barriers = &mut self.barriers;
+        offer(&mut self.bytes[kind as usize], decoded_at, batch, |messages| {
+            let offered = barriers.front().map_or(messages.len(), |before| before[kind as usize]);
+            let taken = take(&messages[..offered]);
+            messages.drain(..taken);
+            barriers.iter_mut().for_each(|before| before[kind as usize] -= taken);
+        })
+    }
+
+    /// Puts a barrier after the messages that wait for an engine. Returns false if the last barrier is there already.
+    pub(crate) fn push_barrier(&mut self) -> bool {
+        let before = self.bytes.each_ref().map(Arrivals::len);
+        let is_new = self.barriers.back() != Some(&before);
+        self.barriers.extend(is_new.then_some(before));
+        is_new
+    }
+
+    /// Removes the first barrier, and returns true, if no message precedes it.
+    #[inline]
+    pub(crate) fn pop_barrier(&mut self) -> bool {
+        self.barriers.front() == Some(&[0, 0]) && self.barriers.pop_front().is_some()
     }
 
     /// The lists of a stream were offered, and the application has taken this many messages. Returns those that are dropped.
@@ -216,6 +241,7 @@ impl WaitingLists {
     /// Drops the messages of this stream and of all groups, because they will not be offered again.
     pub(crate) fn drain(&mut self, kind: StreamKind) -> ClassCounts {
         let bytes = self.bytes[kind as usize].drain();
+        self.barriers.iter_mut().for_each(|before| before[kind as usize] = 0);
         let mut dropped = ClassCounts::of(Priority::from(kind).into(), bytes.len());
         let groups = std::mem::take(&mut self.groups);
         self.of_groups = Backlog::default();

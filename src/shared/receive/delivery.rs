@@ -12,9 +12,9 @@ use bytes::Bytes;
 
 use super::Arrival;
 use crate::event::RejectReason;
-use crate::id::{GroupId, MemberId};
+use crate::id::GroupId;
 use crate::metrics::Stage;
-use crate::proto::codec::{Batch, Implausible, StreamKind, screen};
+use crate::proto::codec::{Batch, Implausible, StreamKind};
 use crate::proto::frame::Frame;
 use crate::proto::stream::waiting::{Destination, Taken, WaitingLists};
 use crate::raft::{Origin, Raft};
@@ -220,8 +220,7 @@ impl Delivery {
         }
         taken += self.offer_to_raft(Destination::Raft(kind), decoded_at, messages);
         if self.peer.is_retired() {
-            let left = self.lists.drain(kind);
-            self.reject(left, RejectReason::Stopped);
+            self.reject_waiting(kind);
         }
         if !self.lists.is_flowing(kind) || self.lists.left_of(kind) > 0 {
             self.settle_stream(kind, taken);
@@ -255,9 +254,24 @@ impl Delivery {
                     break;
                 }
             }
-            messages.drain(..taken);
+            taken
         });
+        self.report_restarts();
         self.count_taken(taken)
+    }
+
+    /// Another process of the peer gets a link. An engine with inputs learns of it after the messages that wait.
+    pub(crate) fn handle_restart(&mut self) {
+        let Some(engine) = self.transport.application.reading_engine() else { return };
+        engine.begin_restart(self.peer.id, self.lists.push_barrier());
+        self.report_restarts();
+    }
+
+    #[inline]
+    fn report_restarts(&mut self) {
+        while self.lists.pop_barrier() {
+            self.transport.application.reading_engine().inspect(|engine| engine.report_restart(self.peer.id));
+        }
     }
 
     fn offer_to_raft(&mut self, to: Destination, decoded_at: Instant, batch: &mut Vec<Message>) -> usize {
@@ -291,7 +305,7 @@ impl Delivery {
             return batch.clear();
         };
         batch.retain(|message| {
-            let screened = screen(message, group.replica, MemberId(message.from()));
+            let screened = group.screen(message, self.peer.id, &self.transport.config);
             if let Err(implausible) = screened {
                 self.reject(ClassCounts::of(message.class(), 1), RejectReason::Implausible(implausible));
             }
@@ -351,8 +365,13 @@ impl Delivery {
         self.record_lent();
         let held_back = self.peer.faults.drain(MessagePath::of(kind));
         self.reject(held_back.iter().collect(), RejectReason::Injected);
+        self.reject_waiting(kind);
+    }
+
+    fn reject_waiting(&mut self, kind: StreamKind) {
         let left = self.lists.drain(kind);
         self.reject(left, RejectReason::Stopped);
+        self.report_restarts();
     }
 
     fn origin(&self, to: Destination) -> Origin {

@@ -11,6 +11,7 @@
 use std::io;
 use std::mem;
 use std::os::fd::{AsFd, BorrowedFd};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Instant;
 
@@ -40,6 +41,8 @@ pub(crate) struct Inlet {
     pub(crate) socket: Option<Arc<Socket>>,
     /// The application's code may run under this lock, so the core waits for it only as the driver.
     pub(crate) state: Mutex<ReceiveState>,
+    /// The process at the other end was displaced.
+    is_abandoned: AtomicBool,
     news: Mutex<News>,
     /// Raised when there are news.
     pub(crate) signal: Signal,
@@ -111,6 +114,7 @@ impl Inlet {
                 is_decoded: false,
                 batch: Batch::default(),
             }),
+            is_abandoned: AtomicBool::new(false),
             news: Mutex::default(),
             signal: Signal::new(),
         })
@@ -118,6 +122,17 @@ impl Inlet {
 
     pub(crate) fn take_news(&self) -> News {
         mem::take(&mut self.news.lock())
+    }
+
+    /// No read that begins after this call delivers a message.
+    pub(crate) fn abandon(&self) {
+        self.is_abandoned.store(true, Ordering::Release);
+        self.signal.raise();
+    }
+
+    #[inline]
+    pub(crate) fn is_abandoned(&self) -> bool {
+        self.is_abandoned.load(Ordering::Acquire)
     }
 
     /// The core applies faults, and closes the link of a stopped peer.
@@ -177,7 +192,7 @@ impl Inlet {
         now: Instant,
         application: &mut impl TakesInput,
     ) -> Result<Progress, ReadError> {
-        let Some(socket) = self.socket.as_ref().filter(|_| !self.needs_core()) else {
+        let Some(socket) = self.socket.as_ref().filter(|_| !self.needs_core() && !self.is_abandoned()) else {
             return Ok(Progress::Refused);
         };
         let mut is_drained = false;

@@ -1,15 +1,13 @@
 //! Engines that come and go. Their IDs and addresses change, so these runs have their own small world, without a ledger.
 
 use std::mem::take;
-use std::sync::Arc;
 use std::task::Waker;
-use std::thread;
 
 use raftring::simulation::{Member, SimulatedSocket, ThreadInputs, advance, now};
-use raftring::{Bytes, Config, Input, MemberId, Peers, Priority, UnreachableReason};
+use raftring::{Bytes, Config, Input, MemberId, Peers, UnreachableReason};
 
-use crate::chance::{self, ms, one_of, random};
-use crate::socket::{DEAD_PORT, KERNEL, RUNNING, Socket, address};
+use crate::chance::ms;
+use crate::socket::{DEAD_PORT, KERNEL, Socket, address, turn};
 use crate::wire::{Fault, network};
 
 struct Process {
@@ -44,14 +42,7 @@ impl Process {
     }
 
     fn step(&mut self) {
-        RUNNING.set(Some(self.host));
-        network(|network| take(&mut network.waiting[self.host])).into_iter().for_each(Waker::wake);
-        self.member.turn(|| {
-            for end in network(|network| take(&mut network.backlogs[self.host])) {
-                self.member.accept(Arc::new(Socket(end)), address(end.other().member(), 50_000));
-            }
-        });
-        RUNNING.set(None);
+        turn(self.host, &self.member, || ());
         if self.is_busy {
             return;
         }
@@ -94,41 +85,6 @@ fn pair([one, two]: [u64; 2]) -> [Process; 2] {
 }
 
 #[test]
-pub(super) fn the_first_of_two_processes_with_one_id_keeps_its_links() {
-    network(|network| network.plan.delay_max = ms(one_of(&[0, 2, 20])));
-    let [own, shared] = one_of(&[[1, 2], [2, 1]]);
-    let [mut peer, mut first] = pair([own, shared]);
-    run(random(0..500), [&mut peer, &mut first]);
-    let mut second = Process::start(2, shared, 7).with_peer(own, 0);
-    run(3_000, [&mut peer, &mut first, &mut second]);
-    let names_both = |input: &Input| matches!(input, Input::DuplicateId { first, second, .. } if first.contains("10.0.0.1") && second.contains("10.0.0.2"));
-    assert!(peer.taken.iter().any(names_both), "{:?}", peer.taken);
-    assert!(second.reasons().contains(&UnreachableReason::DuplicateId), "{:?}", second.taken);
-
-    for priority in [Priority::Urgent, Priority::Bulk] {
-        peer.peers.try_send(shared, priority, "for the first").expect("it is connected");
-    }
-    run(8_000, [&mut peer, &mut first, &mut second]);
-    assert_eq!([count!(first, Input::Message { .. }), count!(peer, Input::Loss { .. })], [2, 0]);
-
-    first.peers.stop();
-    run(5_000, [&mut peer, &mut first, &mut second]);
-    assert_eq!(second.peers.try_send(own, Priority::Bulk, "now it is alone"), Ok(()));
-}
-
-#[test]
-#[ignore = "long"]
-fn the_first_process_wins_every_race() {
-    for seed in 0..40 {
-        let race = thread::spawn(move || {
-            chance::seed(seed);
-            the_first_of_two_processes_with_one_id_keeps_its_links();
-        });
-        assert!(race.join().is_ok(), "seed {seed}");
-    }
-}
-
-#[test]
 fn a_restart_elsewhere_is_connected_at_once_and_a_reconnect_is_no_restart() {
     let [mut one, mut two] = pair([1, 2]);
     network(|network| (0..network.connections.len()).for_each(|it| network.inject(it, Fault::Reset)));
@@ -136,7 +92,8 @@ fn a_restart_elsewhere_is_connected_at_once_and_a_reconnect_is_no_restart() {
     assert_eq!([count!(one, Input::Connected { .. }), count!(one, Input::Restarted { .. })], [2, 0]);
     // The former process is silent, so its links are still up.
     run(50, [&mut one, &mut Process::start(2, 2, 7).with_peer(1, 0)]);
-    assert!(matches!(one.taken[0], Input::Restarted { peer: MemberId(2) }), "{:?}", one.taken);
+    let first = one.taken.iter().find(|input| !matches!(input, Input::Loss { .. }));
+    assert!(matches!(first, Some(Input::Restarted { peer: MemberId(2) })), "{:?}", one.taken);
     assert_eq!([count!(one, Input::Connected { .. }), count!(one, Input::Restarted { .. })], [2, 1]);
 }
 

@@ -8,6 +8,7 @@ mod contract;
 mod delivery;
 mod engines;
 mod membership;
+mod processes;
 mod writing;
 
 use std::thread;
@@ -53,7 +54,6 @@ noticed_by! {
     SinglesShareWrites => writing::single_messages_share_writes_while_their_thread_is_preempted,
     BacklogCatchesUp => writing::only_a_backlog_of_the_core_gets_direct_writes,
     BacklogEndsDirectly => writing::only_a_backlog_of_the_core_gets_direct_writes,
-    FirstProcessKeepsLinks => membership::the_first_of_two_processes_with_one_id_keeps_its_links,
     WaitingGoFirst => delivery::a_new_message_follows_those_that_wait,
     StreamIsHeld => delivery::appends_wait_at_their_sender_while_heartbeats_arrive,
     ListsAreLimited => delivery::a_long_pause_drops_the_excess_and_keeps_the_connection,
@@ -74,6 +74,12 @@ noticed_by! {
     MessagesWaitForFirstLink => contract::the_first_messages_wait_for_the_first_link,
     StalledLinkHasTrial => contract::links_that_die_in_silence_are_replaced_within_a_second,
     LinkOutlastsFailedTrial => contract::a_link_survives_an_outage,
+    ClaimWaitsForProbe => processes::a_clone_neither_disturbs_the_member_nor_reaches_raft,
+    PostsPassGate => processes::a_clone_neither_disturbs_the_member_nor_reaches_raft,
+    OutdatedClaimIsRepeated => processes::the_late_post_of_a_former_process_displaces_nothing,
+    TwinStaysRefused => processes::a_refused_clone_takes_over_only_when_the_peers_get_its_url,
+    UndialledTwinsAreRanked => processes::the_peers_keep_the_same_of_two_processes_that_they_cannot_dial,
+    RestartIsBarrier => processes::restarts_separate_the_messages_that_wait_for_a_blocked_engine,
 }
 
 #[test]

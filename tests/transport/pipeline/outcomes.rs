@@ -13,14 +13,16 @@ use crate::common::{Member, app, normalised};
 
 /// `TestPipelineSend`, `TestPipelinePost`.
 #[test]
-fn a_post_request_is_the_one_that_go_sends() {
+fn a_post_request_is_the_one_that_go_sends_and_names_its_process() {
     let urls = ["http://10.0.0.1:2380", "http://10.0.0.2:2380"].map(str::to_owned);
     let setup = Setup::start_with(|config| config.peer_urls = urls.into(), |_| Reply::taken());
     assert_eq!(setup.send([app(7, 3)]).accepted, 1);
     setup.wait_for_posts(1);
     let post = setup.two.posts().remove(0);
+    let (head, start) = post.head.split_once("X-Raftring-Start: ").expect("it names its process");
+    assert!(u64::from_str_radix(start.trim_end(), 16).is_ok(), "{start}");
     assert_eq!(
-        post.head,
+        format!("{head}\r\n"),
         format!(
             "POST /raft HTTP/1.1\r\nHost: {}\r\nUser-Agent: Go-http-client/1.1\r\nContent-Length: {}\r\n\
              Content-Type: application/protobuf\r\nX-Etcd-Cluster-Id: 1a2b\r\nX-Min-Cluster-Version: 3.0.0\r\n\

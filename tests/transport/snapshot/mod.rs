@@ -5,8 +5,8 @@
 mod compressed;
 mod disk;
 mod ends;
-mod fixtures;
+pub(crate) mod fixtures;
 mod limits;
-mod receive;
+pub(crate) mod receive;
 mod resume;
 mod send;

@@ -9,4 +9,5 @@ mod plain;
 mod refused;
 mod rotation;
 mod slow_clients;
+mod verifier;
 mod wrong;

@@ -1,0 +1,91 @@
+//! Which process speaks for a member.
+
+use crate::chance::ms;
+use crate::twins::cluster::{Cluster, HOME, Mode, Seen, check_order, senders};
+use crate::wire::{Fault, network};
+
+const ELSEWHERE: usize = HOME + 1;
+
+#[test]
+pub(super) fn a_clone_neither_disturbs_the_member_nor_reaches_raft() {
+    let mut cluster = Cluster::connected(Mode::RaftLinks);
+    cluster.start(ELSEWHERE);
+    cluster.run(2_000);
+    for seen in cluster.take_seen() {
+        assert_eq!(senders(&seen), [1]);
+        assert!(seen.contains(&Seen::Twins) && !seen.contains(&Seen::Closed));
+    }
+    assert!(cluster.process(ELSEWHERE).take_seen().contains(&Seen::Refused));
+}
+
+#[test]
+pub(super) fn a_refused_clone_takes_over_only_when_the_peers_get_its_url() {
+    let mut cluster = Cluster::connected(Mode::Engines);
+    cluster.start(ELSEWHERE);
+    cluster.run(500);
+    cluster.kill(HOME, false);
+    cluster.run(3_000);
+    assert_eq!(cluster.senders(), [[1], [1]]);
+    cluster.name(ELSEWHERE);
+    cluster.run(200);
+    assert_eq!(cluster.senders(), [[2], [2]]);
+}
+
+#[test]
+pub(super) fn the_peers_keep_the_same_of_two_processes_that_they_cannot_dial() {
+    let mut cluster = Cluster::new(Mode::Engines);
+    cluster.start(ELSEWHERE);
+    cluster.start(ELSEWHERE + 1);
+    cluster.run(3_000);
+    cluster.take_seen();
+    cluster.run(3_000);
+    let seen = cluster.take_seen();
+    assert!(!seen.concat().contains(&Seen::Closed), "the processes displace each other");
+    let [one, other] = seen.map(|seen| senders(&seen));
+    assert!(one.len() == 1 && one == other, "the peers hear {one:?} and {other:?}");
+}
+
+#[test]
+pub(super) fn the_late_post_of_a_former_process_displaces_nothing() {
+    let mut cluster = Cluster::connected(Mode::RaftLinks);
+    cluster.kill(HOME, false);
+    cluster.process(0).is_frozen = true;
+    cluster.start(ELSEWHERE);
+    cluster.run(100);
+    cluster.kill(ELSEWHERE, true);
+    network(|network| {
+        let is_late = |it: &usize| network.connections[*it].members == [ELSEWHERE, 0];
+        for connection in Vec::from_iter((0..network.connections.len()).filter(is_late)) {
+            network.inject(connection, Fault::Pause(ms(500)));
+        }
+    });
+    cluster.start(ELSEWHERE + 1);
+    cluster.process(0).is_frozen = false;
+    cluster.run(400);
+    cluster.take_seen();
+    cluster.run(1_000);
+    let [seen, _] = cluster.take_seen();
+    assert_eq!(senders(&seen), [3]);
+    assert!(!seen.contains(&Seen::Twins) && !seen.contains(&Seen::Closed));
+}
+
+#[test]
+pub(super) fn restarts_separate_the_messages_that_wait_for_a_blocked_engine() {
+    let mut cluster = Cluster::connected(Mode::Engines);
+    cluster.process(0).appetite = 0;
+    for _ in 0..3 {
+        // These fill the engine's queue, so the rest waits at its core.
+        for _ in 0..5 {
+            (0..1_000).for_each(|_| cluster.process(HOME).send());
+            cluster.run(100);
+        }
+        cluster.kill(HOME, false);
+        cluster.start(HOME);
+        cluster.run(300);
+    }
+    cluster.process(0).appetite = 100;
+    cluster.run(1_000);
+    let [seen, _] = cluster.take_seen();
+    check_order(&seen, false);
+    assert_eq!(senders(&seen), [1, 2, 3, 4]);
+}
