@@ -128,6 +128,7 @@ pub(crate) fn problems() -> Vec<Problem> {
         Problem::BrokenLink(text(), text()),
         Problem::SlowMember(text()),
         Problem::LaggingMember(text()),
+        Problem::ClonedMember(text()),
         Problem::HungDisk(text()),
         Problem::HungStateMachine(text()),
         Problem::FullDisk(text()),

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use raftring::raftpb::{Message, MessageType};
 use raftring::{
-    Answer, Event, Level, LogLine, LogObserver, MemberId, Observer, Origin, Raft, Reply, Request, Routes,
-    SinkError, SnapshotFolder, SnapshotSink, SnapshotStatus,
+    Answer, DialError, DialRefusal, Direction, Event, Level, LogLine, LogObserver, MemberId, Observer,
+    Origin, Raft, Reply, Request, Routes, SinkError, SnapshotFolder, SnapshotSink, SnapshotStatus,
 };
 
 use crate::duplicates::Duplicates;
@@ -78,8 +78,15 @@ impl Observer for Callbacks {
             event => self.log.event(event),
         }
         self.duplicates.observe(event);
-        if matches!(event, Event::MemberRemoved { .. }) {
-            self.inbox.push_report(Task::Removed);
+        match event {
+            Event::MemberRemoved { .. } => self.inbox.push_report(Task::Removed),
+            Event::DialFailed { peer, error: DialError::Refused(DialRefusal::DuplicateId), .. } => {
+                self.inbox.push_report(Task::Refused(peer.0))
+            }
+            Event::StreamUp { peer, direction: Direction::Reader, .. } => {
+                self.inbox.push_report(Task::Accepted(peer.0))
+            }
+            _ => {}
         }
     }
 }

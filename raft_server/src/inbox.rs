@@ -105,6 +105,10 @@ pub(crate) enum Task {
     Peer(Question, raftring::routes::Reply),
     /// A peer reports that this member was removed.
     Removed,
+    /// This peer takes another process for this member.
+    Refused(u64),
+    /// This peer has accepted a connection.
+    Accepted(u64),
     /// The state was written to a snapshot.
     SnapshotSaved(Result<SnapshotMetadata>),
     /// The snapshot of a received MsgSnap was read.

@@ -40,8 +40,10 @@ impl Location {
         Ok(Self { membership })
     }
 
+    /// The member's own URL is among these, because the original of a clone answers there.
     pub(crate) fn urls_to_ask(&self, config: &Config) -> Vec<String> {
         let urls = self.membership.members.values().flat_map(MemberInfo::urls).chain(&config.members);
+        let urls = urls.chain([&config.url]);
         Vec::from_iter(BTreeSet::from_iter(urls.cloned()))
     }
 
@@ -79,11 +81,9 @@ impl Location {
             moves: own.moves,
             ..MemberInfo::default()
         });
-        // A twin is this member, running at its other URL. A process with an empty directory is none, because it
-        // knows no members.
-        let is_twin = |hello: &&Hello| {
-            hello.url != url && latest.has_url(&hello.url) && hello.members.contains_key(&own.id)
-        };
+        // A twin is this member, running at any of its URLs: this process does not listen yet. A process with an empty directory is
+        // none, because it knows no members.
+        let is_twin = |hello: &&Hello| latest.has_url(&hello.url) && hello.members.contains_key(&own.id);
         match hellos.find(is_twin) {
             _ if !latest.has_url(url) && own.url != url => Err(Failure::OtherUrl(latest.url)),
             _ if !Rule::MemberRunsOnce.holds() => Ok(latest.moves),

@@ -11,3 +11,4 @@ pub(crate) mod open;
 pub(crate) mod progress;
 pub(crate) mod recover;
 pub(crate) mod restore;
+pub(crate) mod twins;

@@ -315,6 +315,7 @@ impl<S: StateMachine> Node<S> {
                 self.conf_changes.answer_own_removal(&self.identity.url);
                 return Err(Failure::Removed);
             }
+            Input::TwinIsMember => return Err(Failure::Elsewhere(self.identity.url.clone())),
             Input::Superseded(url) => {
                 self.superseded_at = Some(self.state.now.elapsed);
                 let cure = "stop this one for good, unless that recovery is a trial";

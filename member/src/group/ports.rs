@@ -162,6 +162,8 @@ pub(crate) enum Input<S: StateMachine> {
     Reached,
     /// Another member has applied the removal of this member.
     Removed,
+    /// The peers refuse this process, because another one runs as this member.
+    TwinIsMember,
     /// The member at this URL leads a cluster that was recovered from this cluster.
     Superseded(String),
     /// Where the replicas of this shard belong.

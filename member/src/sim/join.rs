@@ -38,7 +38,8 @@ impl<C: Cluster> World<'_, C> {
                 let config = machine.config.clone();
                 let mut start = Start::resume(&dir, &config, log, state)?;
                 let location = Location::of(&start.log)?;
-                let answers = self.ask_all(at, &location.urls_to_ask(&config), None);
+                let ask = |url: String| (url.clone(), self.ask_one(at, &url, None).ok_or_else(String::new));
+                let answers = Hellos::from_iter(location.urls_to_ask(&config).into_iter().map(ask));
                 location.settle(&config, &mut start, &answers)?;
                 let identity = &start.log.manifest.base.identity;
                 if self

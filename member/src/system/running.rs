@@ -155,6 +155,7 @@ impl<S: StateMachine> Running<S> {
                 .map_or_else(|| DelayMeter::shared(config.tick()), |hooks| hooks.meter()),
             config,
             identity,
+            process: random_id(),
             inbox: Arc::default(),
             shared_reads: Arc::default(),
             transport: Mutex::default(),

@@ -49,6 +49,8 @@ pub(crate) trait ShardHooks: Send + Sync {
 pub(super) struct Shared<S: StateMachine> {
     pub(super) config: Config,
     pub(super) identity: Identity,
+    /// [`Hello::process`](crate::wire::hello::Hello::process).
+    pub(super) process: u64,
     pub(super) inbox: Arc<Inbox<Input<S>>>,
     pub(super) shared_reads: Arc<Mutex<SharedReads<S>>>,
     /// Callers send read rounds through it. The transport refers to this struct in turn, so it is set only while the raft thread runs.

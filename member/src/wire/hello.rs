@@ -80,6 +80,8 @@ pub(crate) struct Hello {
     pub(crate) members: BTreeMap<u64, String>,
     /// The `moves`, `arrived_at` and `moving_to` of each member that has had a URL change: see [`MemberInfo`].
     pub(crate) moves: BTreeMap<u64, (u64, u64, Option<String>)>,
+    /// A random number of the sender's process, by which a member recognises its own hello.
+    pub(crate) process: Option<u64>,
 }
 
 /// Each URL that was asked, with its response or its error.
@@ -145,6 +147,9 @@ impl Hello {
         if self.is_read_replica {
             text += "votes no\n";
         }
+        if let Some(process) = self.process {
+            let _ = writeln!(text, "process {process:x}");
+        }
         for url in &self.listed {
             let _ = writeln!(text, "listed {url}");
         }
@@ -183,6 +188,7 @@ impl Hello {
                 Some(("name", name)) => hello.name = name.to_owned(),
                 Some(("url", url)) => hello.url = normal(url)?,
                 Some(("votes", "no")) => hello.is_read_replica = true,
+                Some(("process", process)) => hello.process = number(process),
                 Some(("cluster", id)) => cluster = number(id),
                 Some(("listed", url)) => hello.listed.push(normal(url)?),
                 Some(("member", member)) => {

@@ -7,6 +7,7 @@ mod availability;
 mod backups;
 mod calls;
 mod changes;
+mod clones;
 mod cluster;
 mod crashes;
 mod database;

@@ -116,10 +116,10 @@ fn a_log_that_is_not_read_or_was_closed_does_not_stop_a_member() {
     }
 }
 
-/// Goal: a process with a copy of a data directory is named, and one of the two is refused.
+/// Goal: a process with a copy of a data directory is named and exits, and the original goes on.
 #[test]
 #[ignore = "long"]
-fn two_processes_with_one_id_are_reported() {
+fn a_copy_of_a_running_member_exits() {
     let mut cluster = Cluster::start(&[Raftring; 3], &PATIENT);
     let leader = cluster.wait_for_leader();
     let original = (leader + 1) % 3;
@@ -137,9 +137,10 @@ fn two_processes_with_one_id_are_reported() {
     cluster[original].signal(Signal::CONT);
     copy.start();
     wait_until("the leader names both", || cluster[leader].log().contains("two processes have the ID"));
-    wait_until("one of them learns that it is refused", || {
-        (copy.log() + &cluster[original].log()).contains("another process with this member's ID")
-    });
+    wait_until("the end of the copy", || !copy.is_running());
+    let log = copy.log();
+    assert!(log.lines().any(|line| line.contains("ending: ") && line.contains("another process")), "{log}");
+    cluster[original].door().write("key", "value").expect("the original serves");
 }
 
 /// Goal: the bound on memory in the README.

@@ -103,6 +103,9 @@ pub enum Problem {
     },
     /// The member at this URL runs, and has kept shards under-replicated for 30 election timeouts, because its replicas lag.
     LaggingMember(String),
+    /// Two processes run as the member at this URL, from copies of one data directory. The one that does not answer at the URL is
+    /// refused, and stops with [`Failure::Elsewhere`](crate::Failure::Elsewhere). This is listed until 15 s after its last dial.
+    ClonedMember(String),
 }
 
 /// What a member knows about a problem beyond its variant.
@@ -112,6 +115,8 @@ pub(crate) enum Detail {
     Late(Part),
     /// Why the last dial of this member over a broken link has failed.
     Dial { from: String, error: String },
+    /// The address from which the refused process of a cloned member connects.
+    Refused(String),
 }
 
 pub(crate) type Details = BTreeMap<Problem, Detail>;
@@ -171,6 +176,7 @@ impl Problem {
             Self::BrokenLink(..)
             | Self::SlowMember(_)
             | Self::LaggingMember(_)
+            | Self::ClonedMember(_)
             | Self::HungDisk(_)
             | Self::HungStateMachine(_)
             | Self::FullDisk(_)
@@ -196,6 +202,10 @@ impl Problem {
             None => general,
             Some(Detail::Dial { from, error }) => {
                 general.reason = format!("{} (the last dial by {from}: {error})", general.reason);
+                general
+            }
+            Some(Detail::Refused(address)) => {
+                general.reason = format!("{} (the refused one connects from {address})", general.reason);
                 general
             }
             Some(Detail::Late(part)) => {
@@ -244,6 +254,12 @@ impl Problem {
                 [Cure::Wait, Cure::ReadLogs, Cure::SlowDown],
             )
             .advise("wait if it catches up after a start, and otherwise see its log, or write less"),
+            Self::ClonedMember(url) => Diagnosis::new(
+                "cloned_member",
+                format!("two processes run as the member {url}"),
+                [Cure::ReadLogs, Cure::Wait],
+            )
+            .advise("stop the one that does not answer at that URL, and never start its data directory again"),
             Self::HungDisk(url) => {
                 Diagnosis::new("hung_disk", format!("the disk of {url} hangs"), [Cure::RepairDisk])
                     .advise("repair or replace it")
