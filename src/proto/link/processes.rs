@@ -8,7 +8,8 @@
 //! | answers with the claim's `start` | is admitted, as a restart |
 //! | answers with another `start` | is refused. That process stays refused until it answers at the URL itself |
 //! | is silent, and the process is new | is admitted, as a restart at a new address |
-//! | is silent, and the process was displaced | is refused if the current process is connected and [outranks](Processes::outranks) it |
+//! | is silent, and has answered for another process since this one was met | is refused, as above |
+//! | is silent, and the process was displaced otherwise | is refused if the current process is connected and [outranks](Processes::outranks) it |
 //!
 //! A claim may come from a process that has exited since. So it displaces or is refused only if its process has run after the
 //! current one was admitted. Otherwise it is asked to try again, which only a running process does.
@@ -177,6 +178,8 @@ impl Processes {
         if self.current.is_some_and(|(current, since)| current != start && since > asked_at) {
             return false;
         }
+        // If another known process connects again, it has run meanwhile.
+        self.known.iter_mut().for_each(|process| process.is_twin = true);
         self.make_current(start, address, now);
         self.answered = self.answered.filter(|(other, _)| *other == start).max(Some((start, asked_at)));
         true
