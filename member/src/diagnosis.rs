@@ -603,6 +603,15 @@ impl Failure {
                 [Cure::Rejoin],
             )
             .advise("keep a copy of this member's directory, and start it with an empty one"),
+            Self::KeptReplica(file) => Diagnosis::new(
+                "kept_replica",
+                file.as_ref().map_or_else(
+                    || "this kept replica has never had a state".to_owned(),
+                    |file| format!("the state of this kept replica is saved in {}", file.display()),
+                ),
+                [Cure::CorrectArguments],
+            )
+            .advise("to run the member, give its data directory"),
             Self::Unrestored => Diagnosis::new(
                 "unrestored",
                 "a restore into this directory has failed or was interrupted",

@@ -101,6 +101,7 @@ pub(crate) fn failures() -> Vec<Failure> {
         Failure::Clock,
         Failure::Diverged(7),
         Failure::DifferentAndBehind,
+        Failure::KeptReplica(Some(text().into())),
         Failure::Open(io_error()),
         Failure::WouldDeadlock,
         Failure::Elsewhere(text()),

@@ -43,6 +43,7 @@ impl Failure {
             | Self::OtherCluster { .. }
             | Self::StateAhead(_)
             | Self::DifferentAndBehind
+            | Self::KeptReplica(_)
             | Self::Unrestored => NEEDS_OPERATOR,
             Self::Clock
             | Self::Damaged(_)

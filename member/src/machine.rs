@@ -199,7 +199,7 @@ pub(crate) fn shard_of(key: &[u8], shards: u16) -> u16 {
 /// A function that writes the state as it was when [`StateMachine::frozen_view`] returned. The function runs on another thread.
 pub type FrozenView = Box<dyn FnOnce(&mut dyn Write) -> io::Result<()> + Send>;
 
-/// A committed write. All fields are the same at all members.
+/// A committed write, unless it [is salvaged](Self::is_salvaged). All other fields are the same at all members.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct Entry<'a> {
@@ -217,11 +217,15 @@ pub struct Entry<'a> {
     /// The [version of the application](crate::Config::app_version) to which the cluster had switched. It never decreases, and
     /// every member supports it. Keep it in the state if `save` or a query needs it.
     pub app_version: u16,
+    /// The write is from the log of a [kept replica](crate::ShardHealth::kept), and may never have been committed: apply it, but
+    /// do not publish it. This is false in a member that runs. Only [`read_set_aside`](crate::read_set_aside) and a start in a kept
+    /// replica's directory apply such writes.
+    pub is_salvaged: bool,
 }
 
 impl<'a> Entry<'a> {
     /// Creates a write for the tests of a state machine. The term and the version are 0, and can be set.
     pub const fn new(data: &'a [u8], index: u64, time: SystemTime) -> Self {
-        Self { data, index, time, term: 0, app_version: 0 }
+        Self { data, index, time, term: 0, app_version: 0, is_salvaged: false }
     }
 }

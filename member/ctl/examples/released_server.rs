@@ -9,27 +9,39 @@
 //! | `noise SHARD`, `version SHARD` | `reply NUMBER`, with the noise or with the version of the last write, linearizable |
 //! | `poison SHARD` | `reply done`, once a write is proposed at which each replica panics |
 
+#[path = "../../tests/upgrade/call_watch.rs"]
+mod call_watch;
 #[path = "../../tests/upgrade/server_0_4.rs"]
 mod server_0_4;
 
 use std::env;
 use std::io::{self, BufRead, Write};
+use std::path::Path;
 
+use call_watch::CallWatch;
 use raftring_member::{Config, Entry, Failure, Sharded, Shards, StateMachine};
 use server_0_4::server_0_3::server::{self, retry};
 use server_0_4::server_shards::{self, ShardWords};
 
-#[derive(Clone, Default)]
+#[derive(Default)]
 struct CheckedWords {
     words: ShardWords,
     noise: u64,
     app_version: u16,
+    watch: Option<CallWatch>,
+}
+
+impl CheckedWords {
+    fn open(shard: u16, files: &Path) -> Self {
+        Self { watch: Some(CallWatch::open(shard, files)), ..Self::default() }
+    }
 }
 
 impl StateMachine for CheckedWords {
     type Answer = Vec<u8>;
 
     fn apply(&mut self, write: Entry<'_>) -> Vec<u8> {
+        CallWatch::apply(self.watch.as_mut(), write.index);
         assert!(write.data != b"poison", "a bad write");
         self.app_version = write.app_version;
         let Some(order) = write.data.strip_prefix(b"corrupt ") else { return self.words.apply(write) };
@@ -48,16 +60,22 @@ impl StateMachine for CheckedWords {
     }
 
     fn restore(self, from: &mut dyn BufRead) -> io::Result<Self> {
+        CallWatch::serve(self.watch.as_ref());
         let mut noise = [0; 8];
         let mut app_version = [0; 2];
         from.read_exact(&mut noise)?;
         from.read_exact(&mut app_version)?;
         let words = self.words.restore(from)?;
-        Ok(Self { words, noise: u64::from_be_bytes(noise), app_version: u16::from_be_bytes(app_version) })
+        Ok(Self {
+            words,
+            noise: u64::from_be_bytes(noise),
+            app_version: u16::from_be_bytes(app_version),
+            watch: self.watch,
+        })
     }
 
     fn copy(&self) -> Option<Self> {
-        Some(self.clone())
+        Some(Self { words: self.words.clone(), watch: None, ..*self })
     }
 
     fn digest(&self) -> Option<u64> {
@@ -69,6 +87,7 @@ impl StateMachine for CheckedWords {
 
 impl Sharded for CheckedWords {
     fn query(&self, query: &[u8]) -> Vec<u8> {
+        CallWatch::serve(self.watch.as_ref());
         match query {
             b"noise" => self.noise.to_string().into(),
             b"version" => self.app_version.to_string().into(),
@@ -98,7 +117,9 @@ fn execute(member: &Shards<CheckedWords>, command: &str) -> Option<String> {
 
 fn main() -> Result<(), Failure> {
     match env::var("SHARDS") {
-        Ok(count) => server_shards::serve(count.parse().expect("a number"), configure, execute),
+        Ok(count) => {
+            server_shards::serve(count.parse().expect("a number"), CheckedWords::open, configure, execute)
+        }
         Err(_) => server::serve(server_0_4::configure, server_0_4::execute),
     }
 }

@@ -124,29 +124,36 @@ impl<'a> ShardHealth<'a> {
     fn kept_lines(&self) -> impl Iterator<Item = String> {
         self.reports.iter().filter(|(_, shards)| !shards.kept.is_empty()).map(|(url, shards)| {
             let describe = |(name, bytes): &(String, u64)| format!("{name} ({})", HumanBytes(*bytes));
+            let first = &shards.kept[0].0;
+            let marker = shards.unsaved.iter().flatten().find(|marker| is_marker_of(marker, first));
             let contents = match shards.unsaved.as_deref() {
                 Some([]) => "each has its state in state.backup, which `restore --fill-from` takes, and may be moved away",
-                Some(_) => "those with the file state.backup are complete",
+                Some(_) => {
+                    "with a shared database each file unsaved-* keeps rows, which these sizes do not count, until you start \
+                     the program with that replica's directory, which saves its state there"
+                }
                 None => "their rows in a shared database are not counted, and moving a directory deletes them",
             };
             format!(
                 "{url} keeps former replicas: {}; {contents}; once you know that the right state serves, run `rm -r {}` in its data \
                  directory, and likewise for any others",
                 short_names(&Vec::from_iter(shards.kept.iter().map(describe))),
-                shards.kept[0].0
+                marker.map_or_else(|| first.clone(), |marker| format!("{first} {marker}"))
             )
         })
     }
 
     fn unsaved_lines(&self) -> impl Iterator<Item = String> {
         self.reports.iter().filter_map(|(url, shards)| {
-            let names = shards.unsaved.as_deref().filter(|names| !names.is_empty())?;
-            Some(format!(
-                "{url} has not saved the state of some former replicas, so these files keep their rows in a shared database: {}; \
-                 put back a directory that you have moved, or see the member's log for the cause; to give a state up, delete both \
-                 its directory and that file",
-                short_names(names)
-            ))
+            let mut markers = shards.unsaved.clone()?;
+            markers.retain(|marker| !shards.kept.iter().any(|(name, _)| is_marker_of(marker, name)));
+            (!markers.is_empty()).then(|| {
+                format!(
+                    "{url} lacks the directories of some former replicas, whose rows in a shared database these files keep: {}; \
+                     put such a directory back to save its state, or delete the file to free the rows",
+                    short_names(&markers)
+                )
+            })
         })
     }
 
@@ -236,6 +243,11 @@ fn short_names(names: &[String]) -> String {
         Some((shown, more @ [_, ..])) => format!("{} and {} more", shown.join(", "), more.len()),
         _ => names.join(", "),
     }
+}
+
+/// True for such a pair as `unsaved-shard-7-2` and `replaced-shard-7-2`.
+fn is_marker_of(marker: &str, directory: &str) -> bool {
+    marker.strip_prefix("unsaved").is_some_and(|replica| directory.ends_with(replica))
 }
 
 #[cfg(test)]

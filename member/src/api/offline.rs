@@ -63,11 +63,11 @@ pub fn read_log(
 }
 
 /// Returns the state of a replica that was [set aside](crate::ShardHealth::set_aside), to salvage writes that a
-/// [recovery](crate::Shard::recover) has lost. The member may run meanwhile, and the call waits while it saves that state.
+/// [recovery](crate::Shard::recover) has lost. The member may run meanwhile.
 ///
 /// `open` gets the directory of the state's own files, and opens the state as at a start. The state then gets all writes in the
-/// replica's log, also those that were never acknowledged. A state with its own files stores the writes there, and nothing else
-/// in `dir` changes.
+/// replica's log, also those that were [never committed](crate::Entry::is_salvaged). A state with its own files stores the writes
+/// there, and nothing else in `dir` changes.
 ///
 /// ```no_run
 /// # fn salvage<S: raftring_member::Sharded>(open_state: fn(u16, &std::path::Path) -> std::io::Result<S>) -> Result<(), raftring_member::Failure> {
@@ -85,6 +85,7 @@ pub fn read_set_aside<S: StateMachine>(
     let path = existing(dir.as_ref()).map_err(|_| set_aside::not_set_aside())?;
     let open = || open(&path.join(STATE)).map_err(|error| Failure::Open(Arc::new(error)));
     let dir = Directory::lock_to_read(path)?;
+    // A member of 0.8.0 holds this lock while it saves the state.
     let _exclusive = dir.lock_state(FlockOperation::LockExclusive);
     kept_state::read(&dir, open)
 }

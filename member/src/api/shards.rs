@@ -100,7 +100,8 @@ impl<S: Sharded> Shards<S> {
     ///
     /// `new` opens the state of a shard, at each start and whenever this member gets a new replica. The function gets the number
     /// of the shard, and a directory for the state's own files. For an empty directory it must return the same state at all
-    /// members. Several threads call it at once.
+    /// members. Several threads call it at once. If `dir` is a [kept replica](crate::ShardHealth::kept), the call only opens that
+    /// replica's state, saves it there, and returns [`Failure::KeptReplica`].
     ///
     /// Blocks until all replicas at this member have started and vote. In a new cluster the call also waits for all initial
     /// members, so start those at the same time. If some replicas make no progress for 20 s, or for ten election timeouts if that

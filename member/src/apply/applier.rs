@@ -106,6 +106,8 @@ pub(crate) struct Applier<S: StateMachine> {
     kept_answers: KeptAnswers,
     /// The clients of `write_once`. The table already includes the writes in the batch.
     pub(crate) clients: Clients,
+    /// The writes are those of a kept replica, and are not known to be committed.
+    pub(crate) is_salvaging: bool,
     /// The writes for the next `apply_all`, in order and all after `skipped`. The batch is empty between two calls of `run`.
     batch: Vec<BatchedWrite<S::Answer>>,
     /// The data of the commands in the batch, one buffer for each command.
@@ -151,6 +153,7 @@ impl<S: StateMachine> Applier<S> {
             shard: None,
             kept_answers: KeptAnswers::new(1),
             clients: Clients::default(),
+            is_salvaging: false,
             batch: Vec::new(),
             batch_bytes: 0,
             digest_jobs: Vec::new(),
@@ -444,6 +447,7 @@ impl<S: StateMachine> Applier<S> {
             time: UNIX_EPOCH + Duration::from_micros(write.time),
             term: write.term,
             app_version: write.app_version,
+            is_salvaged: self.is_salvaging,
         };
         let entries: Vec<_> = self.batch.iter().map(entry).collect();
         let mut answers = self.state.apply_all(&entries);

@@ -77,7 +77,7 @@ pub(crate) fn keep_replicas_of_removed(dir: &impl Dir, config: &Config, member: 
         Ok(_) => slog::warn!(
             config.logger,
             "this member was removed with replicas, which are set aside in {}/set-aside-*: if their shards were recovered, they may \
-             have the only copy of some writes; list those with `raftring-ctl log`, or restore their state.backup",
+             have the only copy of some writes; list those with `raftring-ctl log`, or get their states back",
             path.display()
         ),
         Err(failure) => slog::warn!(

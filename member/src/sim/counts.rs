@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 pub(super) enum Exception {
     /// Snapshots have replaced each right state before any verdict, which no member can know.
     ReplacedBeforeVerdict,
-    /// All replicas differ. The right one cannot catch up, or its rebuild has lost its source. Its state is kept, but serves only
-    /// after a restore.
+    /// All replicas differ. The right one cannot catch up, a recovery has given it up, or its rebuild has lost its source. Its
+    /// state is kept, but serves only after a restore.
     RightStateNeedsRestore,
     /// A leader does not yield below twice the others' delay and a margin, because healthy machines differ by that much. A write
     /// at a follower meets the leader's delay up to four times.

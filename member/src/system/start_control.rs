@@ -6,12 +6,15 @@ use std::sync::{Arc, Mutex, OnceLock};
 
 use raftring::Transport;
 
+use crate::apply::progress::Saving;
 use crate::error::lock;
 use crate::{Failure, StartProgress};
 
 #[derive(Default)]
 pub(crate) struct StartControl {
     pub(super) reads: Arc<DirectoryReads>,
+    /// Cancels the save of a kept state.
+    pub(super) saving: Arc<Saving>,
     pub(super) transport: OnceLock<Transport>,
     pub(crate) progress: Arc<Mutex<StartProgress>>,
     pub(super) is_local: bool,
@@ -28,6 +31,7 @@ impl StartControl {
     /// work.
     pub(crate) fn cancel(&self) {
         self.reads.is_cancelled.store(true, Relaxed);
+        self.saving.cancel();
     }
 
     pub(crate) fn is_cancelled(&self) -> bool {

@@ -36,8 +36,9 @@ pub(crate) fn execute(member: &Member<Words>, command: &str) -> Option<String> {
 #[allow(dead_code, reason = "`released_server.rs` has its own")]
 fn main() -> Result<(), Failure> {
     match env::var("SHARDS") {
-        Ok(count) => server_shards::serve::<ShardWords>(
+        Ok(count) => server_shards::serve(
             count.parse().expect("a number"),
+            |_, _| ShardWords::default(),
             |_| (),
             server_shards::execute,
         ),

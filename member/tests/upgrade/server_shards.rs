@@ -15,6 +15,7 @@
 //! | end of input | it transfers leadership and exits |
 
 use std::io::{self, BufRead, Write};
+use std::path::Path;
 use std::time::Duration;
 use std::{env, thread};
 
@@ -115,8 +116,9 @@ pub(crate) fn execute<S: Sharded>(member: &Shards<S>, command: &str) -> Option<S
     Some(reply)
 }
 
-pub(crate) fn serve<S: Sharded + Default>(
+pub(crate) fn serve<S: Sharded>(
     shards: u16,
+    open: fn(u16, &Path) -> S,
     configure: fn(&mut Config),
     execute: fn(&Shards<S>, &str) -> Option<String>,
 ) -> Result<(), Failure> {
@@ -129,7 +131,7 @@ pub(crate) fn serve<S: Sharded + Default>(
     let mut config = Config::new("upgrade", url, members).with_env()?;
     config.log_bytes = LOG_BYTES;
     configure(&mut config);
-    let member = Shards::open(directory, config, layout, |_, _| Ok(S::default()))?;
+    let member = Shards::open(directory, config, layout, move |shard, files| Ok(open(shard, files)))?;
 
     for shard in member.all() {
         let writer = member.clone();

@@ -2,15 +2,17 @@
 
 use std::fs;
 use std::ops::Range;
+use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
-use raftring_member::Layout;
+use raftring_member::{Failure, Layout, Shards};
 use raftring_testkit::wait_for;
 use serde_json::{Value, json};
 
 use crate::fixtures::Site;
-use crate::sharded::{Running, start_with, status_when};
+use crate::sharded::{Part, Running, start_with, status_when};
 
 const LAYOUTS: [Layout; 2] = [Layout::everywhere(2), Layout::spread(2, 3)];
 
@@ -156,10 +158,13 @@ fn no_snapshot_replaces_a_replica_that_differs_and_its_state_is_restored() {
     status_when(&site, |status| advises(status, "no snapshot may replace it"));
 
     until_done(&site, &format!("rebuild-replica {} 0 --from {}", site.url(0), site.url(1)));
-    let state = wait_for("the state is saved", || {
-        let directories = fs::read_dir(site.path("data0")).ok()?.flatten();
-        directories.map(|it| it.path().join("state.backup")).find(|it| it.exists())
+    let kept = wait_for("the replica is kept", || {
+        let mut directories = fs::read_dir(site.path("data0")).ok()?.flatten();
+        Some(directories.find(|it| it.file_name().to_string_lossy().starts_with("replaced-"))?.path())
     });
+    let new = |_, _: &Path| Ok(Part(Vec::new(), Arc::default()));
+    let failure = Shards::open(kept, site.config(0, 3), layout, new).expect_err("no member");
+    let Failure::KeptReplica(Some(state)) = failure else { panic!("{failure}") };
     drop(members);
     let name = site.config(0, 1).name;
     site.expect(0, &format!("restore --name {name} {} new0 {}", state.display(), site.url(0)));

@@ -83,10 +83,11 @@ pub struct ShardHealth {
     pub set_aside: Vec<String>,
     /// The name and the bytes of each directory of a former replica that this member keeps, including those in `set_aside`. No
     /// member deletes a replica that was rebuilt, or that its shard had at a verdict, a [choice](crate::Shard::choose) or a
-    /// recovery. The member saves its state there as `state.backup`, which [`fill_backup`](crate::fill_backup) takes.
+    /// recovery. A [start](crate::Shards::open) in such a directory saves its state there as `state.backup`, which
+    /// [`fill_backup`](crate::fill_backup) takes.
     #[cfg_attr(feature = "serde", serde(skip_serializing_if = "Vec::is_empty"))]
     pub kept: Vec<(String, u64)>,
-    /// One file in the data directory for each kept replica whose state is not saved yet, such as `unsaved-shard-7-2`. The file
+    /// One file in the data directory for each kept replica whose state is not saved, such as `unsaved-shard-7-2`. The file
     /// keeps the replica's rows in a [shared database](crate::SharedDatabase), which `kept` does not count.
     #[cfg_attr(feature = "serde", serde(skip_serializing_if = "Vec::is_empty"))]
     pub unsaved: Vec<String>,

@@ -195,8 +195,8 @@ impl<S: Sharded> Supervisor<S> {
             for name in health.set_aside.iter().filter(|name| !former.set_aside.contains(name)) {
                 slog::warn!(
                     logger,
-                    "{} may have writes that a recovery of its shard has lost: list them with `raftring-ctl log`, or restore its \
-                     state.backup, and then delete it",
+                    "{} may have writes that a recovery of its shard has lost: list them with `raftring-ctl log`, or get its \
+                     state back, and then delete it",
                     self.path.join(name).display()
                 );
             }

@@ -16,7 +16,7 @@ use crate::snapshot::checkpoint::SnapshotMeta;
 use crate::snapshot::{kept_backup, snapshot_file};
 use crate::wal::scan::scan;
 use crate::wire::hello::Identity;
-use crate::{Failure, Sharded, StateMachine};
+use crate::{Config, Failure, Sharded, StateMachine};
 
 /// `open` may return a state whose rows have been deleted.
 pub(crate) fn read<S: StateMachine>(
@@ -34,20 +34,24 @@ pub(crate) fn read<S: StateMachine>(
     Ok(applier.state)
 }
 
-/// After a success the directory durably has the whole state. That leaves `reserve` bytes free, and `saving` can cancel it.
+/// After a success the directory durably has the whole state. That leaves `reserve` bytes free, and `saving` can cancel it. `open`
+/// gets the number of the shard.
 pub(crate) fn save<S: Sharded>(
     dir: &impl Dir,
-    open: impl FnOnce() -> io::Result<S>,
-    app_version: u16,
+    open: impl FnOnce(u16) -> io::Result<S>,
+    config: &Config,
     reserve: u64,
     saving: Arc<Saving>,
 ) -> Result<(), Failure> {
-    if dir.has(kept_backup::NAME)? {
-        return Ok(dir.sync()?);
-    }
     let (mut applier, identity, snapshot) = replay(dir, |identity| {
-        let state = open().map_err(|error| Failure::Open(Arc::new(error)))?;
-        Ok(silent_applier(state, app_version).of_shard(identity.shard() as u16, identity.shards as u16))
+        // The program of another cluster would spoil a state that has its own files.
+        if identity.name != config.name {
+            let (own, other) = (config.name.clone(), identity.name.clone());
+            return Err(Failure::OtherCluster { own, other, place: "its data directory".to_owned() });
+        }
+        let shard = identity.shard() as u16;
+        let state = open(shard).map_err(|error| Failure::Open(Arc::new(error)))?;
+        Ok(silent_applier(state, config.app_version).of_shard(shard, identity.shards as u16))
     })?;
     // A replica that has never got its first snapshot has no state.
     if snapshot.index == 0 {
@@ -90,7 +94,9 @@ fn replay<S: StateMachine>(
     // The applier is passed by value, so it waits in an option between two entries.
     let mut applier = Some(applier.restore(dir, checkpoint)?);
     let entries = position.index + 1..log.entries.last() + 1;
+    let commit = log.manifest.hard_state.commit;
     log.into_reader(dir)(entries, &mut |entry| {
+        applier.iter_mut().for_each(|applier| applier.is_salvaging = entry.index > commit);
         let command = membership.replay(entry)?;
         position.advance(entry, command.as_ref());
         let write = command.map(|command| Work::Apply(position, command, Vec::new()));

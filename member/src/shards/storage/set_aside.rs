@@ -1,8 +1,8 @@
 //! Keeps the directory of a former replica that may have the only copy of a write or the only right state.
 //!
 //! The replica's backlog is flushed first, so that the directory needs no journal. Then the directory gets a marker file, and the
-//! journal's manifest lists the replica as deleted. Then the directory is renamed; after a crash the next start does that. Last its
-//! [state is saved](super::kept_state) there. Until then a file beside the directory keeps its rows in a shared database.
+//! journal's manifest lists the replica as deleted. Then the directory is renamed; after a crash the next start does that. A file
+//! beside the directory keeps its rows in a shared database, until an operator has its [state saved](super::kept_state) there.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -66,6 +66,16 @@ pub(super) fn mark_unsaved(data: &impl Dir, shard: u16, replica: ReplicaId) -> i
 /// The kept replicas whose state is not saved, in the order of their shards.
 pub(crate) fn list_unsaved(data: &impl Dir) -> io::Result<BTreeSet<(u16, ReplicaId)>> {
     Ok(data.names()?.iter().filter_map(|name| replica_of(name.strip_prefix(UNSAVED_PREFIX)?)).collect())
+}
+
+/// Removes the markers of the directories that are gone. Without a shared database, each state has left with its directory.
+pub(crate) fn forget_missing(data: &impl Dir) -> io::Result<()> {
+    for (shard, replica) in list_unsaved(data)? {
+        if find_directory(data, shard, replica)?.is_none() {
+            data.remove(&unsaved_name(shard, replica))?;
+        }
+    }
+    Ok(())
 }
 
 /// True if the directory of this replica is here, and has no saved state.

@@ -58,15 +58,20 @@ impl World<'_> {
         Ok(())
     }
 
-    /// Saves the kept replicas of this machine, as far as its disk allows.
+    /// The operator has the kept replicas of this machine saved, as far as its disk allows.
     pub(super) fn save_kept_replicas(&self, at: usize) -> io::Result<()> {
         let machine = &self.machines[at];
         for (shard, id) in set_aside::list_unsaved(&machine.dir)? {
             let Some(name) = set_aside::find_directory(&machine.dir, shard, id)? else { continue };
             let files = machine.app.state_files.get(&(shard, id.0));
-            let open = || Ok(ShardList(files.map(|it| it.after_crash()).unwrap_or_default(), 0));
-            let save =
-                || kept_state::save(&machine.dir.child(&name), open, u16::MAX, u64::MAX, Arc::default());
+            let open = |_| Ok(ShardList(files.map(|it| it.after_crash()).unwrap_or_default(), 0));
+            let kept = machine.dir.child(&name);
+            let save = || {
+                if kept.has(kept_backup::NAME)? {
+                    return Ok(kept.sync()?);
+                }
+                kept_state::save(&kept, open, self.router(at).config(), u64::MAX, Arc::default())
+            };
             if replica_of(&name).is_none() && save().is_ok() {
                 machine.dir.remove(&set_aside::unsaved_name(shard, id))?;
             }

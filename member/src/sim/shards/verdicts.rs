@@ -187,7 +187,9 @@ impl World<'_> {
         let homes = self.homes_of(0);
         let is_given_up = self.cluster.verdicts.stopped.is_some_and(|at| !homes.contains(&at));
         let are_all_wrong = homes.iter().all(|at| self.flaw_at(*at) > Some(0));
-        self.cluster.verdicts.has_erred |= is_given_up && are_all_wrong;
+        if is_given_up && are_all_wrong {
+            self.expect_kept_state();
+        }
     }
 
     /// In the end the operator chooses another replica, as the refusal advises. The right state must then be kept.

@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 use raftring::{Group, GroupError, Transport};
 
 use super::bulk_work::BulkWork;
-use super::keeper::Keeper;
 use super::logger::ShardLoggers;
 use super::pool::{Pool, PoolSize, Task};
 use super::runtime::Mailbox;
@@ -23,6 +22,7 @@ use crate::shards::router::{Router, Signal};
 use crate::shards::storage::names::STATE;
 use crate::shards::storage::own_log::UnopenedReplica;
 use crate::shards::storage::replica_keys::{PublishedKeys, write_key_file};
+use crate::shards::storage::set_aside;
 use crate::shards::worker::admission::JobKind;
 use crate::shards::worker::state_tasks::{WorkQueue, open_state};
 use crate::shards::worker::traffic::{Resumed, ShardEvent};
@@ -37,7 +37,7 @@ const HANGING_MAX: usize = 64;
 pub(super) struct Appliers<S: Sharded> {
     router: Arc<Router<S>>,
     transport: Transport,
-    states: Arc<States<S>>,
+    states: States<S>,
     keys: PublishedKeys,
     loggers: ShardLoggers,
     /// The state machine of each shard, from before its node starts until its replica is closed.
@@ -47,9 +47,6 @@ pub(super) struct Appliers<S: Sharded> {
     /// The bytes of snapshots that were read to open states.
     restored_bytes: Arc<AtomicU64>,
     sweeper: Option<Arc<Sweeper<S>>>,
-    keeper: Arc<Keeper<S>>,
-    /// A stop cancels the keeper through this.
-    keeping: Arc<Saving>,
     /// The member stops, so no further state machine is opened.
     is_closed: AtomicBool,
 }
@@ -84,9 +81,8 @@ impl<S: Sharded> Appliers<S> {
     pub(super) fn new(
         router: &Arc<Router<S>>,
         transport: Transport,
-        states: Arc<States<S>>,
+        states: States<S>,
         keys: PublishedKeys,
-        keeper: Arc<Keeper<S>>,
         cpus: usize,
     ) -> Arc<Self> {
         let state_threads = PoolSize { usual: cpus, most: cpus + HANGING_MAX };
@@ -102,8 +98,6 @@ impl<S: Sharded> Appliers<S> {
             bulk_work: BulkWork::new(cpus),
             restored_bytes: Arc::default(),
             sweeper,
-            keeper,
-            keeping: Arc::default(),
             is_closed: false.into(),
         })
     }
@@ -128,13 +122,11 @@ impl<S: Sharded> Appliers<S> {
         self.state_pool.run([Box::new(move || drop(state)) as Task]);
     }
 
-    pub(super) fn sweep(self: &Arc<Self>) {
-        if !self.router.registry().kept().unsaved.is_empty() {
-            let this = Arc::clone(self);
-            let save = move |_| {
-                drop(this.keeper.save_all(|| this.router.registry().disk().spare_room(), &this.keeping))
-            };
-            self.bulk_work.run(JobKind::View, Box::new(save));
+    pub(super) fn sweep(&self, data: &Directory) {
+        if self.sweeper.is_none() && !self.router.registry().kept().unsaved.is_empty() {
+            let data = data.clone();
+            // The next sweep tries again after an error.
+            self.state_pool.run([Box::new(move || drop(set_aside::forget_missing(&data))) as Task]);
         }
         if let Some(sweeper) = &self.sweeper {
             let shards = 0..self.router.registry().count();
@@ -345,7 +337,6 @@ impl<S: Sharded> Appliers<S> {
     /// Cancels the snapshots, waits for the rest of the work, and drops the state machines.
     pub(super) fn finish(&self, tick: Duration) {
         self.is_closed.store(true, SeqCst);
-        self.keeping.cancel();
         for state in &self.open_states {
             if let Some(state) = &*lock(state) {
                 state.saving.cancel();

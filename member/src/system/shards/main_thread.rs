@@ -137,7 +137,7 @@ impl<S: Sharded> MainThread<S> {
                 self.appliers.tick();
                 if measurements.is_due() {
                     measurements.start(self.appliers.measure_states());
-                    self.appliers.sweep();
+                    self.appliers.sweep(&self.dir);
                 }
                 supervisor.tick(ports)?;
                 root_ended = match root_ended.wait_timeout(Duration::ZERO) {

@@ -8,13 +8,12 @@ use std::thread;
 use std::time::Duration;
 
 use super::appliers::Appliers;
-use super::database::DATABASE;
-use super::keeper::Keeper;
 use super::main_thread::MainThread;
 use super::runtime::Runtime;
+use super::salvage::save_kept_state;
+use super::states::open_storage;
 pub(crate) use super::states::{OpenStates, States};
 use crate::apply::progress::Progress;
-use crate::disk::{Dir as _, reserve};
 use crate::error::{catching, lock};
 use crate::group::ports::Input;
 use crate::group::status::view::View;
@@ -23,8 +22,9 @@ use crate::shards::calls::application::ShardCalls;
 use crate::shards::root_group::RootGroup;
 use crate::shards::root_state::Root;
 use crate::shards::router::Router;
-use crate::shards::start::{Awaited, Opening, StartWait, keep_replicas_of_removed};
+use crate::shards::start::{Awaited, StartWait, keep_replicas_of_removed};
 use crate::shards::storage::files::{self, ROOT, root_config};
+use crate::shards::storage::set_aside::is_kept;
 use crate::shards::worker::traffic::WorkerInput;
 use crate::stderr::NOTICE;
 use crate::system::directory::Directory;
@@ -67,10 +67,11 @@ impl<S: Sharded> RunningShards<S> {
         let dir = Directory::lock(path)?.with_reads(&control.reads);
         let volume_bytes = dir.volume_bytes()?;
         let config = files::fit_to_volume(config, volume_bytes);
+        if is_kept(&dir)? {
+            return Err(save_kept_state(&dir, &config, open_states, control)?);
+        }
         Budget::SHARDS.warn_if_over_limit(&config);
         let (opening, states) = open_storage(&dir, &config, open_states)?;
-        let states = Arc::new(states);
-        let keeper = Arc::new(Keeper::new(config.clone(), dir.clone(), Arc::clone(&states), opening.keys()));
         control.check()?;
 
         let cpus = thread::available_parallelism().map_or(1, NonZero::get);
@@ -86,11 +87,7 @@ impl<S: Sharded> RunningShards<S> {
         );
         let root = match root {
             Ok(root) => root,
-            Err(failure) => {
-                let failure = opening.fail(failure, &dir, &config, dir.path());
-                keeper.finish(Some(&failure));
-                return Err(failure);
-            }
+            Err(failure) => return Err(opening.fail(failure, &dir, &config, dir.path())),
         };
 
         let root_handle = Arc::new(root.without_thread());
@@ -102,8 +99,7 @@ impl<S: Sharded> RunningShards<S> {
             thread: None,
         };
         let transport = root.transport().clone();
-        let appliers =
-            Appliers::new(&runtime.router, transport, states, opening.keys(), keeper.clone(), cpus);
+        let appliers = Appliers::new(&runtime.router, transport, states, opening.keys(), cpus);
         let restored_bytes = appliers.restored_bytes();
         let end = Arc::clone(&running.end);
         let address = running.calls.sender().address();
@@ -117,7 +113,6 @@ impl<S: Sharded> RunningShards<S> {
             if matches!(result, Err(Failure::Removed)) {
                 keep_replicas_of_removed(&dir, &config, own, dir.path());
             }
-            keeper.finish(result.as_ref().err());
             dir.unlock();
             if !dir.is_cancelled() {
                 log_failure(&config.logger, &result);
@@ -216,26 +211,6 @@ impl<S: Sharded> RunningShards<S> {
     pub(crate) fn ended(&self) -> Pending<(), Failure> {
         lock(&self.end).wait().answered_by(self.calls.sender().address(), || Failure::WouldDeadlock)
     }
-}
-
-/// Opens the logs and the states. A database that cannot be opened must fail the start before this member joins.
-fn open_storage<S: Sharded>(
-    dir: &Directory,
-    config: &Config,
-    open_states: OpenStates<S>,
-) -> Result<(Opening<Directory>, States<S>), Failure> {
-    let lacks_room = dir.free_bytes()? < reserve(config.log_bytes, dir.volume_bytes()?);
-    if !lacks_room || !dir.has(DATABASE)? {
-        return Ok((Opening::new(dir, config)?, open_states(dir)?));
-    }
-    // The replay of the journal writes to the disk, so the database goes first, and gives its garbage back.
-    let states = open_states(dir)?;
-    if let Some(database) = states.database()
-        && let Err(error) = database.free_space()
-    {
-        slog::warn!(config.logger, "the database cannot free its space: {}", error);
-    }
-    Ok((Opening::new(dir, config)?, states))
 }
 
 impl<S: Sharded> Drop for RunningShards<S> {

@@ -4,14 +4,30 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use super::database::Database;
+use super::database::{DATABASE, Database};
+use crate::disk::{Dir as _, reserve};
+use crate::shards::start::Opening;
 use crate::system::directory::Directory;
-use crate::{Failure, ReplicaKey, Sharded, SharedDatabase};
+use crate::{Config, Failure, ReplicaKey, Sharded, SharedDatabase};
 
-/// Opens the states. It runs once at each start, while the data directory is locked.
-pub(crate) type OpenStates<S> = Box<dyn FnOnce(&Directory) -> Result<States<S>, Failure> + Send>;
+/// How the application opens its states.
+pub(crate) enum OpenStates<S> {
+    Separate(NewState<S>),
+    Shared(OpenDatabase<S>),
+}
 
 type NewState<S> = Box<dyn Fn(u16, &Path) -> io::Result<S> + Send + Sync>;
+type OpenDatabase<S> = Box<dyn FnOnce(&Directory) -> Result<Database<S>, Failure> + Send>;
+
+impl<S> OpenStates<S> {
+    /// This runs once at each start, while the data directory is locked.
+    fn open(self, data: &Directory) -> Result<States<S>, Failure> {
+        match self {
+            Self::Separate(new) => Ok(States::Separate(new)),
+            Self::Shared(open) => Ok(States::Shared(Arc::new(open(data)?))),
+        }
+    }
+}
 
 pub(crate) enum States<S> {
     Separate(NewState<S>),
@@ -22,13 +38,13 @@ impl<S: Sharded> States<S> {
     pub(crate) fn separate(
         new: impl Fn(u16, &Path) -> io::Result<S> + Send + Sync + 'static,
     ) -> OpenStates<S> {
-        Box::new(|_| Ok(Self::Separate(Box::new(new))))
+        OpenStates::Separate(Box::new(new))
     }
 
     pub(crate) fn shared<D: SharedDatabase<State = S>>(
         open: impl FnOnce(&Path) -> io::Result<D> + Send + 'static,
     ) -> OpenStates<S> {
-        Box::new(|dir| Ok(Self::Shared(Arc::new(Database::open(dir, open)?))))
+        OpenStates::Shared(Box::new(|dir| Database::open(dir, open)))
     }
 
     /// `dir` is the directory for the state's own files.
@@ -45,4 +61,24 @@ impl<S: Sharded> States<S> {
             Self::Shared(database) => Some(database),
         }
     }
+}
+
+/// Opens the logs and the states. A database that cannot be opened must fail the start before this member joins.
+pub(super) fn open_storage<S: Sharded>(
+    dir: &Directory,
+    config: &Config,
+    open_states: OpenStates<S>,
+) -> Result<(Opening<Directory>, States<S>), Failure> {
+    let lacks_room = dir.free_bytes()? < reserve(config.log_bytes, dir.volume_bytes()?);
+    if !lacks_room || !dir.has(DATABASE)? {
+        return Ok((Opening::new(dir, config)?, open_states.open(dir)?));
+    }
+    // The replay of the journal writes to the disk, so the database goes first, and gives its garbage back.
+    let states = open_states.open(dir)?;
+    if let Some(database) = states.database()
+        && let Err(error) = database.free_space()
+    {
+        slog::warn!(config.logger, "the database cannot free its space: {}", error);
+    }
+    Ok((Opening::new(dir, config)?, states))
 }

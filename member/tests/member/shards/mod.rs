@@ -2,6 +2,7 @@
 
 mod calls;
 mod directories;
+mod kept;
 mod leadership;
 mod machines;
 mod membership;

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::{fs, io};
 
 use raftring_member::{
-    Failure, Layout, LocalCluster, ReplicaKey, Sharded as _, Shards, SharedDatabase, read_set_aside,
+    Config, Failure, Layout, LocalCluster, ReplicaKey, Sharded as _, Shards, SharedDatabase, read_set_aside,
 };
 use raftring_testkit::{eventually, wait_for};
 
@@ -22,6 +22,8 @@ struct Disk {
     refuses_deletions: bool,
     /// The rows of these replicas cannot be opened.
     unreadable: BTreeSet<ReplicaKey>,
+    /// The rows of the unreadable replicas were asked for so often.
+    refused_opens: usize,
     refused_deletions: usize,
     /// The sweeps that have begun.
     listings: usize,
@@ -61,7 +63,11 @@ impl SharedDatabase for Database {
         let mut disk = lock(&self.0);
         assert!(!disk.deleted.contains(&key), "the rows of a replica were deleted before it had left");
         assert_eq!(*disk.rows.entry(key).or_insert(shard), shard);
-        if disk.unreadable.contains(&key) { Err(io::Error::other("a bad page")) } else { Ok(List::default()) }
+        if disk.unreadable.contains(&key) {
+            disk.refused_opens += 1;
+            return Err(io::Error::other("a bad page"));
+        }
+        Ok(List::default())
     }
 
     fn replicas(&self) -> io::Result<Vec<ReplicaKey>> {
@@ -181,12 +187,30 @@ fn a_rebuilt_replica_keeps_its_rows_until_its_state_is_saved_wherever_its_direct
     restart_and_sweep(&mut cluster, &disk);
     assert_eq!(shards_with_rows(&disk), [0, 1, 1]);
     eventually(|| health(cluster.member(0)).unsaved.len() == 1);
+    let mut config = Config::new("", "", [""; 0]);
+    cluster.configure(0, |own| config = own.clone()).expect("a restart");
+    let save = |kept: &Path| {
+        let database = Arc::clone(&disk);
+        let starting =
+            Shards::start_shared(kept, config.clone(), Layout::everywhere(2), |_| Ok(Database(database)));
+        starting.wait().expect_err("no member")
+    };
+    assert!(matches!(save(&dir.join("elsewhere")), Failure::Layout(_)));
 
     // The operator tries to put the replica back into service.
     cluster.stop(0).expect("a stop");
     fs::rename(dir.join("elsewhere"), &former).expect("a move");
     fs::remove_file(former.join("replaced")).expect("it is deleted");
+    cluster.restart(0).expect("a restart");
+    restart_and_sweep(&mut cluster, &disk);
+    eventually(|| replaced.exists());
+    assert_eq!(lock(&disk).refused_opens, 0, "a member that runs has opened a kept state");
+
+    assert!(matches!(save(&replaced), Failure::Locked));
+    cluster.stop(0).expect("a stop");
+    assert!(matches!(save(&replaced), Failure::Open(_)));
     lock(&disk).unreadable.clear();
+    assert!(matches!(save(&replaced), Failure::KeptReplica(Some(_))));
     cluster.restart(0).expect("a restart");
     eventually(|| shards_with_rows(&disk) == [0, 1] && health(cluster.member(0)).unsaved.is_empty());
     assert!(replaced.join("state.backup").exists());

@@ -121,7 +121,7 @@ fn replicas_that_are_set_aside_keep_their_rows() {
     mixed.check(first, &new);
     // After the kills, the lost writes may be only in the logs. The saved state must have them too.
     for (at, directory) in kept {
-        wait_until("the state is saved", || directory.join("state.backup").exists());
+        assert!(mixed.save(at, &directory).contains("is saved in"));
         Kept::read(&mixed.cluster, at, directory).check_counters(lost_value);
     }
 }

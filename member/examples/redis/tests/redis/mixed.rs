@@ -67,6 +67,15 @@ impl Mixed {
         self.ctl(build, "snapshot");
     }
 
+    /// Stops a member, and starts today's program in one of its kept directories. Returns what that prints.
+    pub(crate) fn save(&mut self, at: usize, kept: &Path) -> String {
+        if self.cluster.running().contains(&at) {
+            self.cluster.stop(at);
+        }
+        let output = self.cluster.command(at).env("KV_DIR", kept).output().expect("it starts");
+        String::from_utf8(output.stderr).expect("text")
+    }
+
     /// Rebuilds a replica of member 0, and returns the directory that the member keeps.
     pub(crate) fn rebuild(&mut self, shard: u16, build: &Build) -> PathBuf {
         self.ctl(build, &format!("rebuild-replica {} {shard}", self.cluster.url(0)));

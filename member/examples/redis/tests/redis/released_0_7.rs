@@ -32,8 +32,9 @@ pub(crate) fn upgrade_all_and_roll_one_back(commit: &str) {
         history.lines().all(|event| found.contains(event))
     });
 
-    wait_until("the kept replica is completed", || replaced.join("state.backup").exists());
     mixed.cluster.stop(0);
+    kept.check(&mixed.cluster);
+    assert!(mixed.save(0, &replaced).contains("is saved in"));
     kept.check(&mixed.cluster);
     mixed.launch(0, &old);
     mixed.check(0, &old);
