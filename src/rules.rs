@@ -96,6 +96,10 @@ pub enum Rule {
     PostsPassGate,
     /// An engine gets `Restarted` after the former process's messages, and before those of the new one.
     RestartIsBarrier,
+    /// A handshake that has missed its deadline gets more time at the next attempt.
+    HandshakeTimeGrows,
+    /// The answer to a hello has its own deadline.
+    HelloHasOwnDeadline,
 }
 
 #[cfg(feature = "test-support")]

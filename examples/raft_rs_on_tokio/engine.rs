@@ -26,6 +26,12 @@ pub(crate) struct Engine {
     pub(crate) refused_by: BTreeSet<u64>,
 }
 
+/// What Raft must learn about a message. A report steps the node, which raft-rs forbids between `ready` and `advance`.
+enum Report {
+    SnapshotSent(u64),
+    Loss(u64, Priority),
+}
+
 impl Engine {
     /// Runs until the transport is stopped, and returns what a durable member would have on its disk.
     pub(crate) async fn run(mut self, mut inputs: TokioInputs<Command>) -> Outcome<Store> {
@@ -103,7 +109,7 @@ impl Engine {
         Ok(self.node.propose_conf_change(postcard::to_stdvec(&(id, url))?, ConfChange::default())?)
     }
 
-    fn send(&mut self, messages: Vec<Message>) -> Outcome {
+    fn send(&self, messages: Vec<Message>, reports: &mut Vec<Report>) -> Outcome {
         for message in messages {
             let kind = message.get_msg_type();
             let priority = match kind {
@@ -112,11 +118,9 @@ impl Engine {
             };
             match self.peers.try_send(message.to, priority, wire::encode(&message)?) {
                 // Raft's next probe follows the snapshot on its link, and finds out whether that has arrived.
-                Ok(()) if kind == MessageType::MsgSnapshot => {
-                    self.node.report_snapshot(message.to, SnapshotStatus::Finish)
-                }
+                Ok(()) if kind == MessageType::MsgSnapshot => reports.push(Report::SnapshotSent(message.to)),
                 Ok(()) => {}
-                Err(_) => self.report_loss(message.to, priority),
+                Err(_) => reports.push(Report::Loss(message.to, priority)),
             }
         }
         Ok(())
@@ -131,7 +135,8 @@ impl Engine {
 
     fn handle_ready(&mut self) -> Outcome {
         let mut ready = self.node.ready();
-        self.send(ready.take_messages())?;
+        let mut reports = Vec::new();
+        self.send(ready.take_messages(), &mut reports)?;
         // A durable member calls `self.peers.flush()` here, so that the followers write while it does.
         let log = self.node.store().log.clone();
         if !ready.snapshot().is_empty() {
@@ -145,15 +150,21 @@ impl Engine {
         if let Some(hard_state) = ready.hs() {
             log.wl().set_hardstate(hard_state.clone());
         }
-        self.send(ready.take_persisted_messages())?;
+        self.send(ready.take_persisted_messages(), &mut reports)?;
         self.apply(ready.take_committed_entries())?;
         let mut rest = self.node.advance(ready);
         if let Some(commit) = rest.commit_index() {
             log.wl().mut_hard_state().commit = commit;
         }
-        self.send(rest.take_messages())?;
+        self.send(rest.take_messages(), &mut reports)?;
         self.apply(rest.take_committed_entries())?;
         self.node.advance_apply();
+        for report in reports {
+            match report {
+                Report::SnapshotSent(peer) => self.node.report_snapshot(peer, SnapshotStatus::Finish),
+                Report::Loss(peer, priority) => self.report_loss(peer, priority),
+            }
+        }
         Ok(())
     }
 

@@ -78,6 +78,8 @@ pub enum DropReason {
     GapInEntries,
     /// A MsgReadIndex has no entry.
     LacksEntry,
+    /// The message is an [engine's](crate::Engine), and the peer is connected only by etcd's streams.
+    NoLink,
 }
 
 impl DropReason {
@@ -117,6 +119,7 @@ impl DropReason {
         Self::WrongFrom,
         Self::GapInEntries,
         Self::LacksEntry,
+        Self::NoLink,
     ];
 
     /// True if the drop is reported to raft as an unreachable peer.
@@ -159,6 +162,7 @@ impl DropReason {
             Self::WrongFrom => (15, "wrong_from", "their `from` is not this member"),
             Self::GapInEntries => (16, "gap_in_entries", "the indexes of the entries have gaps"),
             Self::LacksEntry => (17, "lacking", "a MsgReadIndex needs an entry; use `send_bytes`"),
+            Self::NoLink => (18, "no_link", "it has no link; let proxies forward TCP"),
         }
     }
 
@@ -280,6 +284,8 @@ impl From<&DialError> for Setback {
                 DialRefusal::ClusterIdMismatch | DialRefusal::ClusterIdMismatchInReply { .. } => {
                     UnreachableReason::WrongCluster
                 }
+                // A proxy responds so while its member is down or starts.
+                DialRefusal::NotAMember { status: 502..=504, .. } => UnreachableReason::Down,
                 _ if refusal.is_other_member() => UnreachableReason::WrongMember,
                 _ => UnreachableReason::Incompatible,
             },

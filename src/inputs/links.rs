@@ -10,6 +10,8 @@ use rustix::event::Timespec;
 use rustix::event::epoll::{self, CreateFlags, EventData, EventFlags};
 use rustix::io::Errno;
 
+use rustix::event::{PollFd, PollFlags};
+
 use crate::shared::receive::inlet::{Inlet, Progress};
 
 /// The events of one system call.
@@ -81,15 +83,22 @@ impl Links {
         !self.readable.is_empty()
     }
 
-    /// Waits for at most `timeout`, and notes all links that have new data.
+    /// Waits for at most `timeout`, and notes all links that have new data. It may return up to a millisecond early.
     #[inline]
     pub(super) fn poll(&mut self, mut timeout: Duration) {
         let mut events = [MaybeUninit::uninit(); EVENTS_MAX];
         loop {
             let time = mem::take(&mut timeout);
-            let time = Timespec { tv_sec: time.as_secs() as i64, tv_nsec: time.subsec_nanos().into() };
+            // `epoll_wait` would round up to whole milliseconds.
+            let whole = Timespec {
+                tv_sec: time.as_secs() as i64,
+                tv_nsec: (time.subsec_millis() * 1_000_000).into(),
+            };
+            if !time.is_zero() && time < Duration::from_millis(1) {
+                self.wait_briefly(time);
+            }
             // A signal ends the wait with an error, and the caller waits again.
-            let Ok((events, unused)) = epoll::wait(&self.epoll, &mut events, Some(&time)) else { return };
+            let Ok((events, unused)) = epoll::wait(&self.epoll, &mut events, Some(&whole)) else { return };
             for event in events {
                 self.note_readable({ event.data }.u64() as usize, { event.flags }.intersects(ENDING));
             }
@@ -97,6 +106,13 @@ impl Links {
                 return;
             }
         }
+    }
+
+    #[cold]
+    fn wait_briefly(&self, time: Duration) {
+        let time = Timespec { tv_sec: 0, tv_nsec: time.subsec_nanos().into() };
+        // After a signal the caller waits again.
+        let _ = rustix::event::poll(&mut [PollFd::new(&self.epoll, PollFlags::IN)], Some(&time));
     }
 
     /// Calls `read` once for each readable link.

@@ -23,6 +23,7 @@ use crate::rules::Rule;
 use crate::shared::account::LossReport;
 use crate::shared::application::ReadsLinks;
 use crate::shared::receive::inlet::Inlet;
+use crate::sync::cooperation::spend_budget;
 use crate::sync::{Completion, Mutex, Presence, Waiter};
 
 /// The core stops reading while this many messages of one priority, or of their bytes, wait here. Requests count too,
@@ -401,9 +402,15 @@ impl<T> InputSender<T> {
     /// Adds an [`Input::Local`], from any thread or task, and never blocks.
     ///
     /// # Errors
-    /// If 65,536 such inputs wait for the engine, or the receiving end was dropped. The error returns the input.
+    /// If 65,536 such inputs wait for the engine, the transport was stopped, or the receiving end was dropped. The error returns the input.
     pub fn try_send(&self, input: T) -> Result<(), TrySendError<T>> {
-        self.0.post(input, State::push_local).map_err(TrySendError::Disconnected)?.map_err(TrySendError::Full)
+        let posted = self.0.post(input, |state, input| {
+            if state.is_stopped {
+                return Err(TrySendError::Disconnected(input));
+            }
+            state.push_local(input).map_err(TrySendError::Full)
+        });
+        posted.map_err(TrySendError::Disconnected)?
     }
 
     /// Like [`InputSender::try_send`], but waits for room, on any runtime. If the future is dropped, the input is not added.
@@ -411,6 +418,7 @@ impl<T> InputSender<T> {
     /// # Errors
     /// If the transport was stopped. The error returns the input.
     pub async fn send(&self, mut input: T) -> Result<(), SendError<T>> {
+        spend_budget().await;
         while let Some((refused, mut room)) = self.offer(input)? {
             input = refused;
             poll_fn(|cx| room.poll(cx)).await;

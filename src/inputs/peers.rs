@@ -1,10 +1,11 @@
 //! The sending end of an engine that reads its links itself, and the list of streams that it has not flushed.
 
-use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::task::Waker;
 use std::time::Duration;
+use std::{fmt, ptr};
 
 use bytes::Bytes;
 
@@ -12,6 +13,7 @@ use crate::engine::SendError;
 use crate::error::PeerError;
 use crate::id::MemberId;
 use crate::proto::codec::StreamKind;
+use crate::proto::peer_url::PeerUrl;
 use crate::proto::stream::round_robin::Slices;
 use crate::raftpb::Priority;
 use crate::requests::{RequestError, Response};
@@ -19,6 +21,7 @@ use crate::runtime::clock;
 use crate::runtime::stop::Closing;
 use crate::shared::peer::PeerShared;
 use crate::shared::send::SendCall;
+use crate::sync::cooperation::spend_budget;
 use crate::sync::{Mutex, Presence};
 use crate::transport::{Transport, UntilUp, send_result};
 
@@ -49,6 +52,14 @@ pub struct Peers {
 struct Shared {
     unflushed: Mutex<Unflushed>,
     presence: Arc<Presence>,
+    /// The [thread](this_thread) that has woken the flusher, or 0 if the flusher has run since.
+    woken_by: AtomicUsize,
+}
+
+/// A number that no other running thread has.
+fn this_thread() -> usize {
+    thread_local!(static PLACE: u8 = const { 0 });
+    PLACE.with(|place| ptr::from_ref(place).addr())
 }
 
 #[derive(Default)]
@@ -61,7 +72,10 @@ struct Unflushed {
 
 impl Peers {
     pub(super) fn new(transport: Transport, presence: Arc<Presence>) -> Self {
-        Self { transport, shared: Arc::new(Shared { unflushed: Mutex::default(), presence }) }
+        Self {
+            transport,
+            shared: Arc::new(Shared { unflushed: Mutex::default(), presence, woken_by: 0.into() }),
+        }
     }
 
     /// The id of this member.
@@ -78,6 +92,8 @@ impl Peers {
 
     /// Adds a peer and dials it, also one that was removed. For an existing peer it sets the URLs of the next dials, and links that are up stay.
     ///
+    /// As for [`ask`](crate::ask), a URL may end with a slash, and `host:port` gets `https://` if this member has TLS.
+    ///
     /// # Errors
     /// If the id is 0 or this member's own, a URL is not like `http://host:port`, or the transport was stopped.
     pub fn add_peer<S: AsRef<str>>(
@@ -85,8 +101,10 @@ impl Peers {
         id: impl Into<MemberId>,
         urls: impl IntoIterator<Item = S>,
     ) -> Result<(), PeerError> {
-        let urls = Vec::from_iter(urls);
-        self.transport.admit(id.into(), &Vec::from_iter(urls.iter().map(S::as_ref)))
+        let has_tls = self.transport.shared.config.tls.is_some();
+        let urls = urls.into_iter().map(|url| PeerUrl::parse_typed(url.as_ref(), has_tls));
+        let urls = urls.collect::<Result<Vec<_>, _>>().map_err(|error| PeerError::Url(error.to_string()))?;
+        self.transport.admit(id.into(), &Vec::from_iter(urls.iter().map(PeerUrl::as_str)))
     }
 
     /// Delivers what was sent to a peer, closes its links, and keeps it out until [`Peers::add_peer`]. It gets
@@ -156,7 +174,7 @@ impl Peers {
     }
 
     /// Like [`Peers::try_send`], but waits while the queue is full. It works on any runtime. If the future is dropped, the message
-    /// is not sent.
+    /// is not sent. On tokio a loop of these calls yields to other tasks, even if the queue never fills.
     ///
     /// Do not await this in the engine's own task: two engines that wait for each other to read would wait forever.
     ///
@@ -170,6 +188,7 @@ impl Peers {
     ) -> Result<(), SendError> {
         let to = to.into();
         let bytes = bytes.into();
+        spend_budget().await;
         loop {
             let peer = self.transport.shared.peer(to).ok_or(SendError::UnknownPeer)?;
             match self.send_to(&peer, priority.into(), &mut bytes.clone(), true) {
@@ -202,7 +221,12 @@ impl Peers {
         let mut unflushed = self.shared.unflushed.lock();
         unflushed.streams.waiting.push_back((Arc::clone(peer), kind));
         match &unflushed.flusher {
-            Some((_, waker)) if unflushed.streams.waiting.len() == 1 => waker.wake_by_ref(),
+            Some((_, waker)) if unflushed.streams.waiting.len() == 1 => {
+                if self.shared.woken_by.load(Relaxed) == 0 {
+                    self.shared.woken_by.store(this_thread(), Relaxed);
+                }
+                waker.wake_by_ref();
+            }
             // A thread flushes after it has begun to wait, so this is another thread.
             None if self.shared.presence.is_waiting() => {
                 drop(unflushed);
@@ -218,6 +242,21 @@ impl Peers {
         let flusher = &mut self.shared.unflushed.lock().flusher;
         if flusher.as_ref().is_none_or(|(last, _)| *last <= number) {
             *flusher = Some((number, waker.clone()));
+        }
+    }
+
+    #[cfg(feature = "tokio")]
+    pub(super) fn note_flusher_runs(&self) {
+        self.shared.woken_by.store(0, Relaxed);
+    }
+
+    /// A woken task waits in the LIFO slot of the worker that has woken it, from which no other worker steals. So the flusher runs
+    /// only when that worker's task yields, which may take long.
+    #[cfg(feature = "tokio")]
+    #[inline]
+    pub(super) fn flush_if_flusher_is_elsewhere(&self) {
+        if ![0, this_thread()].contains(&self.shared.woken_by.load(Relaxed)) {
+            self.flush();
         }
     }
 

@@ -15,8 +15,7 @@ use crate::id::{MemberId, in_order};
 use crate::proto::codec::StreamKind;
 use crate::sync::RwLock;
 
-/// How many members get their own label values, among the members that the application has added since the
-/// transport started. A typical cluster has up to seven members, and the largest tested cluster a thousand.
+/// How many members get their own label values. A removed member keeps its values until another member needs the room. A typical cluster has up to seven members, and the largest tested cluster a thousand.
 pub const MEMBERS_MAX: usize = 1024;
 
 /// How many ids get their own label values, among the ids that only remote senders have named in `from` or
@@ -50,6 +49,15 @@ struct Known {
     compressed: Arc<Compressed>,
     /// The application has added this id; it was not only named by remote senders.
     is_member: bool,
+    /// The transport has had a peer or a remote with this id.
+    was_added: bool,
+}
+
+impl Known {
+    /// A peer or a remote holds its metrics until its last task has ended.
+    fn is_removed(&self) -> bool {
+        self.was_added && Arc::strong_count(&self.metrics) == 1
+    }
 }
 
 impl Metrics {
@@ -70,6 +78,15 @@ impl Metrics {
         self.add(id, true)
     }
 
+    /// Like [`Metrics::of_member`], for a peer or a remote of the transport, which keeps the result.
+    pub(crate) fn of_peer(&self, id: MemberId) -> Arc<PeerMetrics> {
+        let metrics = self.of_member(id);
+        if let Some(known) = self.ids.write().get_mut(&id) {
+            known.was_added = known.is_member;
+        }
+        metrics
+    }
+
     /// Call this after [`Metrics::of`] or [`Metrics::of_member`].
     pub(crate) fn compressed(&self, id: MemberId) -> Arc<Compressed> {
         Arc::clone(self.ids.read().get(&id).map_or(&self.compressed_to_other, |known| &known.compressed))
@@ -82,7 +99,11 @@ impl Metrics {
         if known.is_none_or(|known| is_member && !known.is_member) {
             let max = if is_member { MEMBERS_MAX } else { FOREIGN_IDS_MAX };
             if ids.values().filter(|known| known.is_member == is_member).count() >= max {
-                return Arc::clone(known.map_or(&self.other, |known| &known.metrics));
+                let removed = ids.iter().filter(|(_, known)| is_member && known.is_removed());
+                let Some(removed) = removed.map(|(id, _)| *id).min() else {
+                    return Arc::clone(known.map_or(&self.other, |known| &known.metrics));
+                };
+                ids.remove(&removed);
             }
         }
         let known = ids.entry(id).or_default();

@@ -61,13 +61,13 @@ pub enum PeerUrlError {
     #[error("the peer URL \"{0}\" must begin with http://, https://, unix:// or unixs://")]
     Scheme(String),
     /// Not `host:port`.
-    #[error("the peer URL \"{0}\" must name host and port (1 to 65535), like http://10.0.0.1:2380")]
+    #[error("the peer URL \"{0}\" {advice}", advice = find_mistake(.0).unwrap_or("must name host and port (1 to 65535), like http://10.0.0.1:2380"))]
     HostPort(String),
     /// Something follows the port: a path, even a single `/`, a query or a fragment.
-    #[error("the peer URL \"{0}\" must end after the port: remove the path, even a single /")]
+    #[error("the peer URL \"{0}\" {advice}", advice = find_mistake(.0).unwrap_or("must end after the port: remove the path, even a single /"))]
     Path(String),
-    /// A comma, a semicolon or a space follows the port.
-    #[error("\"{0}\" is a list: split it, and give one peer URL at a time")]
+    /// A comma, a semicolon or white space follows the port.
+    #[error("\"{0}\" {advice}", advice = find_comment(.0).unwrap_or("is a list: split it, and give one peer URL at a time"))]
     List(String),
 }
 
@@ -87,12 +87,30 @@ impl PeerUrl {
     /// # Errors
     /// The rule of "Peer URLs" in [the protocol](crate::manual::protocol) that is violated.
     pub fn parse(text: &str) -> Result<Self, PeerUrlError> {
-        let text = text.trim();
+        Self::parse_quoting(text.trim(), text.trim())
+    }
+
+    /// Like [`PeerUrl::parse`], but also takes a final slash, and `host:port` for a member that uses TLS or not.
+    #[cfg(feature = "io")]
+    pub(crate) fn parse_typed(typed: &str, has_tls: bool) -> Result<Self, PeerUrlError> {
+        let typed = typed.trim();
+        let default = if has_tls { Scheme::Https } else { Scheme::Http };
+        let text = match typed.split_once("://") {
+            _ if typed.is_empty() => return Err(PeerUrlError::Empty),
+            Some((scheme, rest)) => format!("{scheme}://{}", rest.trim_end_matches('/')),
+            None if typed.contains(":/") => typed.to_owned(),
+            None => format!("{default}://{}", typed.trim_end_matches('/')),
+        };
+        Self::parse_quoting(&text, typed)
+    }
+
+    /// Errors quote `typed`.
+    fn parse_quoting(text: &str, typed: &str) -> Result<Self, PeerUrlError> {
         if text.len() > PEER_URL_BYTES_MAX {
             return Err(PeerUrlError::TooLong);
         }
         let error =
-            |kind: fn(String) -> PeerUrlError| kind(without_password(text).escape_debug().to_string());
+            |kind: fn(String) -> PeerUrlError| kind(without_password(typed).escape_debug().to_string());
         let parts = text.split_once("://").and_then(|(scheme, rest)| Some((Scheme::parse(scheme)?, rest)));
         let (scheme, rest) = parts.ok_or_else(|| error(PeerUrlError::Scheme))?;
         if !scheme.is_unix() && is_list(rest) {
@@ -235,7 +253,30 @@ impl fmt::Display for Scheme {
 }
 
 fn is_list(text: &str) -> bool {
-    text.split_once([',', ';', ' ']).is_some_and(|(first, _)| parse_host_port(first).is_some())
+    let first = text.split_once(|it: char| it == ',' || it == ';' || it.is_whitespace());
+    first.is_some_and(|(first, _)| parse_host_port(first.trim_end_matches('/')).is_some())
+}
+
+fn find_comment(url: &str) -> Option<&'static str> {
+    url.contains(" #").then_some("has a comment after its port: remove that")
+}
+
+/// Names a usual mistake in a URL that was refused.
+fn find_mistake(url: &str) -> Option<&'static str> {
+    let text = url.split_once("://").map_or(url, |(_, rest)| rest);
+    let authority = text.split('/').next().unwrap_or_default();
+    let host = authority.rsplit_once(':').map_or(authority, |(host, _)| host);
+    if text.split_once("://").is_some_and(|(scheme, _)| Scheme::parse(scheme).is_some()) {
+        Some("has two schemes: remove one")
+    } else if authority.contains('@') {
+        Some("has a user or a password: remove that, and authenticate with TLS")
+    } else if [host, authority].iter().any(|address| address.parse::<Ipv6Addr>().is_ok()) {
+        Some("needs brackets around its IPv6 address, like http://[::1]:2380")
+    } else if host.starts_with('[') && host.contains('%') && !host.contains("%25") {
+        Some("needs %25 before its zone, like http://[fe80::1%25eth0]:2380")
+    } else {
+        None
+    }
 }
 
 /// Parses `host:port`, `address:port` or `[v6]:port`.

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
+use crate::sync::cooperation::cooperate;
 use crate::sync::{Completion, Mutex, Waiter};
 
 /// Completes when a transport, a peer or the cores have stopped. Block in [`StopHandle::wait`], or await it
@@ -77,7 +78,7 @@ impl Future for StopHandle {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
-        self.0.poll(cx).map(drop)
+        cooperate(cx, |cx| self.0.poll(cx)).map(drop)
     }
 }
 
@@ -102,7 +103,7 @@ impl Future for Closing {
     type Output = bool;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<bool> {
-        self.0.poll(cx)
+        cooperate(cx, |cx| self.0.poll(cx))
     }
 }
 

@@ -48,10 +48,13 @@ impl Served<'_> {
         head: WholeHead<'_>,
         request: &RequestHead<'_>,
     ) -> Result<Response, Refusal> {
+        // This field tells an answer from the page of any other server.
+        let cluster = self.endpoint.shared.own.cluster.to_string();
         let serve = |question: Request, reply: Reply| {
-            let responder = Responder::new(|answer| {
+            let responder = Responder::new(move |answer| {
                 if let Some(answer) = answer {
-                    reply.answer(Answer::bytes(answer));
+                    let answer = Answer::bytes(answer).header(name::X_ETCD_CLUSTER_ID, &cluster);
+                    reply.answer(answer.expect("an ID is a valid value"));
                 }
             });
             engine.post_question(question.from.ip(), question.body, responder);

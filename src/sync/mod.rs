@@ -8,6 +8,8 @@
 )]
 
 mod completion;
+#[cfg(feature = "io")]
+pub(crate) mod cooperation;
 mod load;
 mod mailbox;
 mod owner_lock;

@@ -11,6 +11,7 @@ use crate::event::SnapshotError;
 use crate::id::MemberId;
 use crate::raft::{Raft, SnapshotStatus};
 use crate::runtime::core::Core;
+use crate::sync::cooperation::cooperate;
 use crate::sync::{Completion, Waiter};
 
 /// The handle of an outgoing snapshot: reports its progress and outcome, and can cancel it. Clones refer to
@@ -84,7 +85,7 @@ impl Future for SnapshotHandle {
     type Output = Result<(), SnapshotError>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        self.outcome.poll(cx)
+        cooperate(cx, |cx| self.outcome.poll(cx))
     }
 }
 

@@ -67,8 +67,8 @@ pub(crate) fn send_result(
         Ok(()) | Err(DropReason::Paused | DropReason::Injected) => Ok(()),
         Err(DropReason::LaneFull(_)) => Err(SendError::Full),
         Err(DropReason::TooLarge) => Err(SendError::TooLarge),
-        Err(DropReason::Unsupported) if peer.sender(kind).is_link() => Err(SendError::Unsupported),
-        Err(DropReason::Unsupported) => Err(SendError::NoLink),
+        Err(DropReason::Unsupported) => Err(SendError::Unsupported),
+        Err(DropReason::NoLink) => Err(SendError::NoLink),
         Err(_) if peer.sender(kind).account.is_final() => Err(SendError::UnknownPeer),
         Err(_) => Err(SendError::NotConnected),
     }

@@ -1,15 +1,24 @@
 //! The question with which a process joins a cluster of which it knows only one address.
 
-use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, LazyLock};
 use std::{future, thread};
 
 use bytes::Bytes;
 use thiserror::Error;
 
-use super::{GetError, GetOptions, post};
+use super::get::{Exchanged, Request, exchange};
+use super::{GetError, GetOptions};
 use crate::cores::{Cores, CoresConfig};
+use crate::proto::handshake::Refusal;
+use crate::proto::peer_url::PeerUrl;
 use crate::routes::{QUESTION_BYTES_MAX, QUESTION_PATH};
+use crate::runtime::driver::stand_in::random;
 use crate::sync::{Completion, Spin, Waiter};
+
+/// Each question begins at the next address of its name. The resolver would put the nearest one first every time, which may be that
+/// of the asking process.
+static NEXT_ADDRESS: LazyLock<AtomicUsize> = LazyLock::new(|| AtomicUsize::new(random() as usize));
 
 /// Why [`ask`] has no answer.
 #[derive(Clone, Debug, Eq, Error, PartialEq)]
@@ -24,9 +33,9 @@ pub enum AskError {
     /// The seed has too many requests, or its engine has not answered within its `Config::route_timeout`.
     #[error("the seed is busy: ask again later, or ask another member")]
     Busy,
-    /// The server has responded with this HTTP status.
+    /// Something other than a seed has responded, with this HTTP status.
     #[error(
-        "status {0}: the seed must be an engine on raftring 0.8 or later; check its port, and http:// or https://"
+        "status {0}: the seed must be an engine on raftring 0.8 or later; check its port, http:// or https://, and any proxy before it"
     )]
     NoSeed(u16),
     /// An argument is invalid, or no response has arrived.
@@ -39,7 +48,8 @@ pub enum AskError {
 
 /// Asks the member at this peer URL or `host:port` a question, which its engine gets as [`Input::Question`](crate::Input::Question).
 ///
-/// The caller needs no transport and no IDs, so the answer can tell it those. Any async runtime will do.
+/// The caller needs no transport and no IDs, so the answer can tell it those. Any async runtime will do. If the name has several
+/// addresses, repeated questions reach each of them. Dropping the future cancels the question.
 ///
 /// ```no_run
 /// # async fn join() -> Result<(), raftring::AskError> {
@@ -56,7 +66,9 @@ pub async fn ask(seed: &str, question: impl Into<Bytes>, options: &GetOptions) -
     let seed = seed.to_owned();
     let question: Bytes = question.into();
     let options = options.clone();
-    let work = move || completion.complete(blocking_ask(&seed, question, &options));
+    let cancel = CancelOnDrop(Arc::default());
+    let is_cancelled = Arc::clone(&cancel.0);
+    let work = move || completion.complete(ask_until(is_cancelled, &seed, &question, &options));
     thread::Builder::new()
         .name("raftring-ask".to_owned())
         .spawn(work)
@@ -64,26 +76,51 @@ pub async fn ask(seed: &str, question: impl Into<Bytes>, options: &GetOptions) -
     future::poll_fn(|cx| answer.poll(cx)).await
 }
 
+struct CancelOnDrop(Arc<AtomicBool>);
+
+impl Drop for CancelOnDrop {
+    fn drop(&mut self) {
+        self.0.store(true, Relaxed);
+    }
+}
+
 /// Like [`ask`], for a thread.
 ///
 /// # Errors
 /// As for [`ask`].
 pub fn blocking_ask(seed: &str, question: impl Into<Bytes>, options: &GetOptions) -> Result<Bytes, AskError> {
-    let question = question.into();
+    ask_until(Arc::default(), seed, &question.into(), options)
+}
+
+fn ask_until(
+    is_cancelled: Arc<AtomicBool>,
+    seed: &str,
+    question: &[u8],
+    options: &GetOptions,
+) -> Result<Bytes, AskError> {
     if question.len() > QUESTION_BYTES_MAX {
         return Err(AskError::TooLarge);
     }
+    let url = PeerUrl::parse_typed(seed, options.tls.is_some())
+        .map_err(|error| GetError::Url(error.to_string()))?;
+    let mut request = Request::new(options, url.as_str(), QUESTION_PATH, Some(question))?;
+    request.is_cancelled = is_cancelled;
+    request.first_address = Some(NEXT_ADDRESS.fetch_add(1, Relaxed));
     let mut settings = CoresConfig::unpinned(1);
     settings.spin = Spin::Never;
     let cores = Cores::start(&settings).map_err(|error| AskError::System(error.to_string()))?;
-    let seed = seed.trim().trim_end_matches('/');
-    let scheme = if options.tls.is_some() { "https" } else { "http" };
-    let url = if seed.contains("://") { seed.to_owned() } else { format!("{scheme}://{seed}") };
-    let reply = post(&cores, options, &url, QUESTION_PATH, &question)?;
-    match reply.status {
-        200 => Ok(reply.body.into()),
-        500 => Err(AskError::Declined),
-        503 => Err(AskError::Busy),
-        status => Err(AskError::NoSeed(status)),
+    let Exchanged { reply, is_bare } = exchange(&cores, request)?;
+    let is = |refusal: Refusal| {
+        reply.status == refusal.status() && reply.body.trim_ascii_end() == refusal.text().as_bytes()
+    };
+    // A seed of 0.8.0 does not name its cluster.
+    if reply.status == 200 && (reply.cluster_id.is_some() || is_bare) {
+        Ok(reply.body.into())
+    } else if is(Refusal::HostSilent) {
+        Err(AskError::Declined)
+    } else if is(Refusal::HostTimeout) || is(Refusal::Busy) {
+        Err(AskError::Busy)
+    } else {
+        Err(AskError::NoSeed(reply.status))
     }
 }

@@ -13,6 +13,7 @@
 //! | `ledger` | what became of each message, and the checks of the delivery contract |
 //! | `world` | the members, and the order of their turns |
 //! | `run` | a random run, and the checks of its recovery |
+//! | `slow` | random runs with long round trips and starved cores |
 //! | `twins/` | random runs in which several processes have one ID |
 //! | `scenarios/` | short runs with exact results, which notice each rule that is switched off |
 //!
@@ -28,6 +29,7 @@ mod plan;
 mod proxy;
 mod run;
 mod scenarios;
+mod slow;
 mod socket;
 mod twins;
 mod waits;
@@ -119,6 +121,17 @@ fn members_meet_and_survive_every_kind_of_fault() {
     let tally = run_seeds(seeds(300), run_with_faults);
     assert_covers(&tally, COVERED);
     assert_eq!(tally["bytes that compression has saved"] > 0, cfg!(feature = "zstd"));
+}
+
+#[test]
+fn slow_members_get_their_links() {
+    run_seeds(seeds(20), slow::run);
+}
+
+#[test]
+#[ignore = "long"]
+fn slow_members_get_their_links_in_every_kind_of_schedule() {
+    assert_covers(&run_seeds(seeds(300), slow::run), slow::COVERED);
 }
 
 #[test]

@@ -38,7 +38,11 @@ pub(crate) struct Plan {
     pub(crate) socket_bytes_max: Option<usize>,
     /// Some reads and writes move at most this many bytes.
     pub(crate) transfer_bytes_max: Option<usize>,
-    /// The longest delay of a segment.
+    /// The delay of every segment.
+    pub(crate) latency: Duration,
+    /// A connect takes a round trip. Otherwise it ends at a proxy nearby.
+    pub(crate) has_slow_connects: bool,
+    /// The longest further delay of a segment.
     pub(crate) delay_max: Duration,
     /// The time that a core needs for its next turn, beyond a microsecond.
     pub(crate) wake_delay: Duration,
@@ -66,8 +70,10 @@ pub(crate) struct Plan {
 
 impl Plan {
     pub(crate) fn draw() -> Self {
-        let some = |most: f64| if chance(0.4) { random(0.0..most) } else { 0.0 };
-        let has_engines = chance(0.45);
+        // Any other fault would end a connection before its reader has found a corrupt frame too slow.
+        let only_corrupts = chance(0.05);
+        let some = |most: f64| if !only_corrupts && chance(0.4) { random(0.0..most) } else { 0.0 };
+        let has_engines = !only_corrupts && chance(0.45);
         let lacks_links =
             one_of(&[[false; 3], [false; 3], [true; 3], [true, false, false]]).map(|it| it && !has_engines);
         let is_storm = lacks_links == [false; 3] && chance(0.1);
@@ -94,6 +100,8 @@ impl Plan {
             queued_bytes_max: one_of(&[None, None, Some(1 << 20)]),
             socket_bytes_max: Some(one_of(&[tiny, 16 << 10, 256 << 10, 4 << 20])),
             transfer_bytes_max: one_of(&[Some(64), Some(1 << 10), Some(64 << 10), None]),
+            latency: ms(0),
+            has_slow_connects: false,
             delay_max,
             wake_delay: us(one_of(&[0, 10, 200])),
             calm_at: ms(random(300..3_000)) * if is_long { 6 } else { 1 },
@@ -101,7 +109,7 @@ impl Plan {
             close: some(0.9),
             vanish: some(0.5),
             // Without a checksum, a flipped bit can make any message, and no contract holds.
-            corrupt: if has_engines { 0.0 } else { some(0.5) },
+            corrupt: if has_engines { 0.0 } else { some(0.5) + f64::from(only_corrupts) },
             pause: some(0.9),
             refuse: some(0.5),
             broken_hello: one_of(&[0.0, 0.0, 0.5, 1.0]),

@@ -183,6 +183,9 @@ impl Network {
         self.connections.push(Connection { members: [from, to], ..Connection::default() });
         self.backlogs[to].push(End { connection, side: 1 });
         self.wake(to, now());
+        if self.plan.has_slow_connects {
+            self.delay_writes(End { connection, side: 0 }, now() + 2 * self.plan.latency);
+        }
         // A pause stands for an outage of the path, so no connect completes meanwhile.
         let outage = self.between([from, to]).filter_map(|it| it.pipes[0].paused_until).max();
         if let Some(until) = outage.filter(|until| *until > now()) {
@@ -257,7 +260,7 @@ impl Network {
         let reader = connection.members[1 - end.side];
         let pipe = &mut connection.pipes[end.side];
         if !pipe.vanishes && pipe.closes_at.is_none() {
-            let at = pipe.next_arrival(self.plan.delay_max);
+            let at = pipe.next_arrival(self.plan.latency + self.plan.delay_max);
             pipe.closes_at = Some(at);
             self.wake(reader, at);
         }
@@ -268,9 +271,15 @@ impl Network {
         count("bytes on the wire", bytes.len());
         self.intercept(end, &mut bytes);
         let connection = &mut self.connections[end.connection];
-        if std::mem::take(&mut connection.pipes[end.side].corrupts_next) && !self.plan.is_calm() {
+        // Otherwise most flips would hit a handshake or a heartbeat.
+        let is_message = connection.is_established == [true; 2] && bytes.len() > 16;
+        let pipe = &mut connection.pipes[end.side];
+        if pipe.corrupts_next && !self.plan.is_calm() && (is_message || chance(0.3)) {
+            pipe.corrupts_next = false;
             // The lengths are at the front, and have the largest effect.
-            let at = random(0..bytes.len().min(one_of(&[24, usize::MAX])));
+            let anywhere = random(0..bytes.len().min(one_of(&[24, usize::MAX])));
+            // The third byte makes a link's frame so long that its reader waits for it.
+            let at = if bytes.len() > 2 && chance(0.3) { 2 } else { anywhere };
             bytes[at] ^= 1 << random(0..8);
             connection.is_corrupt = true;
             note("flipped bit", (end, at));
@@ -300,7 +309,7 @@ impl Network {
         pipe.written += bytes.len();
         pipe.unacked += bytes.len();
         if !pipe.vanishes && pipe.closes_at.is_none() {
-            let at = pipe.next_arrival(random(ms(0)..=self.plan.delay_max));
+            let at = pipe.next_arrival(self.plan.latency + random(ms(0)..=self.plan.delay_max));
             pipe.segments.push_back((at, bytes));
             self.wake(reader, at);
         }

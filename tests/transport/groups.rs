@@ -296,3 +296,14 @@ fn a_hundred_thousand_groups_leave_nothing_behind() {
     open_and_close(pair.one.transport(), &raft);
     assert_eq!(Arc::strong_count(&raft), 1);
 }
+
+#[test]
+fn a_move_of_the_peer_is_reported_to_its_groups() {
+    let pair = Pair::start_on(&raftring::CoresConfig::unpinned(2), |_| ());
+    let transport = pair.one.transport();
+    wait_until("links carry groups", || transport.carries_groups(2));
+    let [(_group, replica), _other] = open(&pair, 1);
+    let other_core = 1 - transport.core_of(2).expect("a peer");
+    assert!(transport.move_peer(2, other_core).expect("a core").wait(PATIENCE));
+    assert!(replica.unreachable.lock().expect("no panic").contains(&12));
+}

@@ -81,7 +81,14 @@ impl Decoder {
         self.piece.clear();
         let mut input = InBuffer::around(bytes);
         let mut out = OutBuffer::around(&mut self.piece);
-        self.context.decompress_stream(&mut out, &mut input).ok()?;
-        (input.pos() == bytes.len() && out.pos() <= PIECE_BYTES).then_some(&self.piece[..])
+        // One call need not take all input, even if there is room for its output.
+        while input.pos() < bytes.len() {
+            let before = (input.pos(), out.pos());
+            self.context.decompress_stream(&mut out, &mut input).ok()?;
+            if (input.pos(), out.pos()) == before || out.pos() > PIECE_BYTES {
+                return None;
+            }
+        }
+        Some(&self.piece)
     }
 }

@@ -8,6 +8,8 @@
 //! Both are generic over the handle with which the caller shuts a connection down.
 //! [`Negotiation`](super::link::Negotiation) agrees with the peer beforehand on which of two links survives.
 
+#[cfg(feature = "io")]
+pub(crate) mod handshake_time;
 mod inbound;
 mod outage;
 mod outbound;

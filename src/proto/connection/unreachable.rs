@@ -39,6 +39,14 @@ pub enum UnreachableReason {
     /// It takes another process for this member, usually the one that answers at the member's URL.
     #[error("it has chosen another process with this member's ID: stop this one, or give the peer its URL")]
     DuplicateId,
+    /// For 5 s it has been connected only by etcd's streams. `Event::NoLink` has the cause.
+    #[error(
+        "it has no link, which an engine's messages need: let proxies forward TCP, and turn its `links` on"
+    )]
+    NoLink,
+    /// It is connected, and takes only Raft messages.
+    #[error("it runs no engine: start all members in the same way")]
+    NoEngine,
 }
 
 /// The report to an engine about a failed dial.

@@ -17,11 +17,15 @@ pub(crate) fn add_start(head: &mut Vec<u8>, start: u64) {
 
 /// Returns `None` for the heads of etcd and of earlier releases.
 pub(crate) fn start_of(head: WholeHead<'_>) -> Option<u64> {
-    let mut fields = head.bytes().split(|byte| *byte == b'\n').filter_map(|line| {
+    u64::from_str_radix(field_of(head.bytes(), NAME)?, 16).ok()
+}
+
+/// The value of the first field with this name, for the rare fields that a parsed head leaves out.
+pub(crate) fn field_of<'a>(head: &'a [u8], wanted: &str) -> Option<&'a str> {
+    head.split(|byte| *byte == b'\n').find_map(|line| {
         let (name, value) = std::str::from_utf8(line).ok()?.split_once(':')?;
-        name.eq_ignore_ascii_case(NAME).then_some(value)
-    });
-    u64::from_str_radix(fields.next()?.trim(), 16).ok()
+        name.eq_ignore_ascii_case(wanted).then_some(value.trim())
+    })
 }
 
 /// The complete request of a probe that asks which process of member `to` listens at `url`.

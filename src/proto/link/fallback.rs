@@ -83,6 +83,12 @@ impl Fallback {
         is_due
     }
 
+    /// True if the stream has lasted so long that its reason was reported.
+    #[cfg(feature = "io")]
+    pub(crate) const fn is_reported(&self) -> bool {
+        self.reported.is_some()
+    }
+
     /// The reason to report, once. Call it while a stream is up.
     pub fn poll_report(&mut self, now: Instant) -> Option<NoLinkReason> {
         let reason = self.reason.filter(|_| self.reason != self.reported)?;

@@ -7,6 +7,7 @@ use crate::chance::{ms, tally};
 use crate::ledger::ledger;
 use crate::node::IDS;
 use crate::plan::Plan;
+use crate::slow::check_links_come_up;
 use crate::wire::Fault;
 use crate::world::World;
 
@@ -76,4 +77,19 @@ fn a_stop_writes_what_is_encoded_and_ends_each_stream_in_order() {
     assert!(!world.stop(0), "etcd's streams confirm nothing");
     world.run_for(ms(50));
     assert_eq!([delivered(APPEND), tally()["orderly ends"]], [6, 4]);
+}
+
+#[test]
+pub(super) fn a_path_that_carries_streams_carries_a_link_at_the_first_attempt() {
+    let world = World::new(Plan { latency: ms(450), has_slow_connects: true, ..Plan::default() });
+    // Three round trips, and the dials of a URL that is dead.
+    world.run_for(ms(3_500));
+    assert!(world.connections().is_some());
+    check_links_come_up(&world, ms(100));
+}
+
+#[test]
+pub(super) fn a_handshake_that_misses_its_deadline_gets_more_time() {
+    let world = World::new(Plan { latency: ms(750), has_slow_connects: true, ..Plan::default() });
+    check_links_come_up(&world, ms(10_000));
 }

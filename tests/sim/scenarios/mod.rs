@@ -64,6 +64,8 @@ noticed_by! {
     CoreReadsForAbsentEngine => engines::an_engine_that_blocks_for_a_minute_delays_only_its_own_input,
     EngineReadsAfterCore => engines::an_engine_reads_after_the_messages_that_wait_at_the_core,
     StreamRetriesLink => connections::a_link_replaces_the_stream_that_follows_a_failed_hello,
+    HelloHasOwnDeadline => connections::a_path_that_carries_streams_carries_a_link_at_the_first_attempt,
+    HandshakeTimeGrows => connections::a_handshake_that_misses_its_deadline_gets_more_time,
     LinkClosesInOrder => contract::a_stop_delivers_the_whole_queue,
     StoppingMemberConfirmsNothing => contract::a_member_that_is_stopping_too_confirms_nothing,
     UrgentLinkHasCredits => contract::a_dead_peer_is_noticed_while_its_messages_wait,

@@ -151,6 +151,24 @@ pub(super) fn only_a_backlog_of_the_core_gets_direct_writes() {
     settle(&world);
 }
 
+fn begin_backlog(world: &World) {
+    // The second batch begins a write through the ring, behind which the bulk waits.
+    world.on_core(0, || assert_eq!([(); 2].map(|()| world.send(0, &[1], APPEND, 1, 0)), [1; 2]));
+    world.on_core(0, || assert_eq!(world.send(0, &[1], APPEND, 100, 16_000), 100));
+}
+
+/// This is a limit, which `runtime.md` states: each write of such a core finds the next message waiting.
+#[test]
+fn a_core_that_is_slower_than_its_sender_keeps_the_writes_until_a_pause() {
+    let world = connected(Plan { wake_delay: us(100), ..Plan::default() });
+    begin_backlog(&world);
+    send_paced(&world, APPEND, 1_000, 10, us(30));
+    assert!(send_paced(&world, APPEND, 200, 10, us(30)) < 200);
+    world.run_for(us(400));
+    assert_eq!(send_paced(&world, APPEND, 200, 10, us(30)), 200);
+    settle(&world);
+}
+
 #[test]
 fn each_mode_of_writing_ends_with_its_cause() {
     let gathering: fn(&World) = |world| _ = send_until_held(world);
@@ -161,15 +179,9 @@ fn each_mode_of_writing_ends_with_its_cause() {
             send_paced(world, APPEND, 200, 10, us(30));
         }
     };
-    let backlog: fn(&World) = |world| {
-        // The second batch begins a write through the ring, behind which the bulk waits.
-        world.on_core(0, || assert_eq!([(); 2].map(|()| world.send(0, &[1], APPEND, 1, 0)), [1; 2]));
-        world.on_core(0, || assert_eq!(world.send(0, &[1], APPEND, 100, 16_000), 100));
-    };
-    // A core whose turns are slower than the messages is a cause by itself: each of its writes finds the next message waiting.
     let slow = us(100);
     for (cause, wake_delay) in
-        [(gathering, slow), (busy_thread, slow), (preemptions, slow), (backlog, us(10))]
+        [(gathering, slow), (busy_thread, slow), (preemptions, slow), (begin_backlog, us(10))]
     {
         let run = std::thread::spawn(move || {
             let world = connected(Plan { wake_delay, ..Plan::default() });

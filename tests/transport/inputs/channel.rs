@@ -1,13 +1,14 @@
-//! The conventions of a channel, and questions to a seed.
+//! The conventions of a channel, and what an engine learns of its peers.
 
-use std::sync::mpsc::{RecvTimeoutError, SendError, TryRecvError};
+use std::sync::mpsc::{RecvTimeoutError, SendError, TryRecvError, TrySendError};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use raftring::{AskError, GetOptions, Input, Inputs, MemberId, blocking_ask};
-use raftring_testkit::PATIENCE;
+use raftring::{Cores, CoresConfig, DropReason, Input, Inputs, MemberId, Priority, UnreachableReason};
+use raftring_testkit::{PATIENCE, eventually};
 
-use super::config;
+use super::{config, connect};
+use crate::common::{Member, peer_stats};
 
 #[test]
 fn a_client_waits_for_room_and_a_stop_ends_both_sides() {
@@ -52,23 +53,63 @@ async fn a_task_polls_and_collects_until_the_stop() {
 }
 
 #[test]
-fn a_program_that_calls_receive_declines_questions_without_seeing_them() {
-    let mut config = config(1);
-    config.route_timeout = PATIENCE;
-    let (peers, mut inputs) = Inputs::<()>::start(config).expect("it starts");
-    let seed = format!(" {}/", peers.local_addrs()[0]);
-    let engine = thread::spawn(move || inputs.receive(None));
-    let ask = |bytes| blocking_ask(&seed, vec![0; bytes], &GetOptions::within(PATIENCE));
-    assert_eq!([16_384, 16_385].map(ask), [Err(AskError::Declined), Err(AskError::TooLarge)]);
-    peers.stop();
-    assert!(matches!(engine.join(), Ok(Some(Input::Stopped))));
+fn no_input_is_taken_after_the_end() {
+    let (peers, mut inputs) = Inputs::start(config(1)).expect("it starts");
+    peers.stop().wait();
+    assert!(inputs.recv().is_none());
+    assert_eq!(inputs.sender().try_send(7), Err(TrySendError::Disconnected(7)));
 }
 
 #[test]
-fn the_refusal_of_a_url_has_no_password() {
-    let error =
-        blocking_ask("user:secret@127.0.0.1:1", "", &GetOptions::default()).expect_err("it has a user");
-    assert!(error.to_string().contains("\"http://***@127.0.0.1:1\""), "{error}");
+fn a_timeout_is_not_rounded_up_to_milliseconds() {
+    let (_peers, mut inputs) = Inputs::<()>::start(config(1)).expect("it starts");
+    for (timeout, rounded) in
+        [(50, 1_000), (1_100, 2_000)].map(|(a, b)| (Duration::from_micros(a), Duration::from_micros(b)))
+    {
+        // One exact wait is enough, however busy the machine is.
+        eventually(|| {
+            let began = Instant::now();
+            assert!(matches!(inputs.recv_timeout(timeout), Err(RecvTimeoutError::Timeout)));
+            assert!(began.elapsed() >= timeout);
+            began.elapsed() < rounded
+        });
+    }
+}
+
+#[test]
+fn a_removed_member_frees_its_labels() {
+    let (peers, _inputs) = Inputs::<()>::start(config(1)).expect("it starts");
+    let (late, _its_inputs) = Inputs::<()>::start(config(0xab_cdef)).expect("it starts");
+    for id in 2..1_100 {
+        peers.add_peer(id, ["127.0.0.1:1"]).expect("a valid peer");
+        peers.remove_peer(id).wait();
+    }
+    connect("http", &peers, &late);
+    let is_active =
+        |line: &str| line.starts_with("etcd_network_active_peers") && line.ends_with("abcdef\"} 1");
+    eventually(|| peers.metrics_text().lines().any(is_active));
+}
+
+#[test]
+#[ignore = "long"]
+fn a_peer_that_is_connected_and_takes_no_messages_is_unreachable() {
+    let cores = Cores::start(&CoresConfig::unpinned(1)).expect("cores start");
+    let cases = [
+        (true, UnreachableReason::NoEngine, DropReason::Unsupported),
+        (false, UnreachableReason::NoLink, DropReason::NoLink),
+    ];
+    for (has_links, wanted, dropped) in cases {
+        let (peers, mut inputs) = Inputs::<()>::start(config(1)).expect("it starts");
+        let other = Member::start(2, &cores, ([127, 0, 0, 1], 0).into(), |config| config.links = has_links);
+        other.transport().add_peer(1, [format!("http://{}", peers.local_addrs()[0])]).expect("a valid peer");
+        peers.add_peer(2, [other.url()]).expect("a valid peer");
+        let mut next = || inputs.recv_timeout(PATIENCE).expect("an input");
+        while !matches!(next(), Input::Unreachable { reason, .. } if reason == wanted) {}
+        eventually(|| {
+            assert!(peers.try_send(2, Priority::Bulk, "a").is_err());
+            peer_stats(peers.transport(), 2).dropped(dropped) > 0
+        });
+    }
 }
 
 #[test]

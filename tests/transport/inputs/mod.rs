@@ -2,6 +2,9 @@
 
 mod channel;
 mod contract;
+mod questions;
+#[cfg(feature = "tokio")]
+mod scheduling;
 #[cfg(feature = "tokio")]
 mod task;
 mod thread;
