@@ -49,7 +49,7 @@ use self::plan::Plan;
 const COVERED: &str = "reset, closed by a middlebox, half open, paused, flipped bit, short reads and writes, restarts, bursts, \
     refused connects, refused requests, dial timeouts, turns in a long outage, requests with HTTP/1.0, streams, links, declined links, \
     failed hellos, superseded links, replaced streams, replaced links, orderly ends, broken connections, silences, \
-    slow frames, broken frames, garbled messages, delivered to Raft, delivered to groups, delivered to engines, delivered requests, \
+    broken frames, garbled messages, delivered to Raft, delivered to groups, delivered to engines, delivered requests, \
     failed requests, offers that were left, dropped by full queues, dropped with their connection, merged heartbeats, \
     dropped by full waiting lists, reported gaps, reports of unreachable peers, injected delays, \
     reads of engines, cancelled waits, delivered POSTs, closed unread links, \

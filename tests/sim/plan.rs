@@ -70,10 +70,8 @@ pub(crate) struct Plan {
 
 impl Plan {
     pub(crate) fn draw() -> Self {
-        // Any other fault would end a connection before its reader has found a corrupt frame too slow.
-        let only_corrupts = chance(0.05);
-        let some = |most: f64| if !only_corrupts && chance(0.4) { random(0.0..most) } else { 0.0 };
-        let has_engines = !only_corrupts && chance(0.45);
+        let some = |most: f64| if chance(0.4) { random(0.0..most) } else { 0.0 };
+        let has_engines = chance(0.45);
         let lacks_links =
             one_of(&[[false; 3], [false; 3], [true; 3], [true, false, false]]).map(|it| it && !has_engines);
         let is_storm = lacks_links == [false; 3] && chance(0.1);
@@ -109,7 +107,7 @@ impl Plan {
             close: some(0.9),
             vanish: some(0.5),
             // Without a checksum, a flipped bit can make any message, and no contract holds.
-            corrupt: if has_engines { 0.0 } else { some(0.5) + f64::from(only_corrupts) },
+            corrupt: if has_engines { 0.0 } else { some(0.5) },
             pause: some(0.9),
             refuse: some(0.5),
             broken_hello: one_of(&[0.0, 0.0, 0.5, 1.0]),

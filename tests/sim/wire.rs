@@ -98,6 +98,8 @@ pub(crate) struct Pipe {
     /// The time of the last fault that loses packets.
     lossy_since: Option<Instant>,
     corrupts_next: bool,
+    /// The next frame of a link declares 64 KiB more than it has.
+    pub(crate) lengthens_next: bool,
     /// The writer waits for room.
     pub(crate) is_blocked: bool,
     /// The writer's last bytes were those of an orderly end, or could not be told from one.
@@ -271,15 +273,14 @@ impl Network {
         count("bytes on the wire", bytes.len());
         self.intercept(end, &mut bytes);
         let connection = &mut self.connections[end.connection];
-        // Otherwise most flips would hit a handshake or a heartbeat.
-        let is_message = connection.is_established == [true; 2] && bytes.len() > 16;
-        let pipe = &mut connection.pipes[end.side];
-        if pipe.corrupts_next && !self.plan.is_calm() && (is_message || chance(0.3)) {
-            pipe.corrupts_next = false;
+        if std::mem::take(&mut connection.pipes[end.side].lengthens_next) {
+            bytes[2] ^= 1;
+            connection.may_close = true;
+            connection.is_corrupt = true;
+        }
+        if std::mem::take(&mut connection.pipes[end.side].corrupts_next) && !self.plan.is_calm() {
             // The lengths are at the front, and have the largest effect.
-            let anywhere = random(0..bytes.len().min(one_of(&[24, usize::MAX])));
-            // The third byte makes a link's frame so long that its reader waits for it.
-            let at = if bytes.len() > 2 && chance(0.3) { 2 } else { anywhere };
+            let at = random(0..bytes.len().min(one_of(&[24, usize::MAX])));
             bytes[at] ^= 1 << random(0..8);
             connection.is_corrupt = true;
             note("flipped bit", (end, at));

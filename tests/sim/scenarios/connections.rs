@@ -2,7 +2,7 @@
 
 use raftring::{DropReason, StreamKind};
 
-use super::{APPEND, PROPOSAL, connected, delivered, settle, written};
+use super::{APPEND, PROPOSAL, VOTE, connected, delivered, settle, written};
 use crate::chance::{ms, tally};
 use crate::ledger::ledger;
 use crate::node::IDS;
@@ -92,4 +92,14 @@ pub(super) fn a_path_that_carries_streams_carries_a_link_at_the_first_attempt() 
 pub(super) fn a_handshake_that_misses_its_deadline_gets_more_time() {
     let world = World::new(Plan { latency: ms(750), has_slow_connects: true, ..Plan::default() });
     check_links_come_up(&world, ms(10_000));
+}
+
+#[test]
+fn a_frame_that_never_ends_closes_its_link_although_heartbeats_arrive() {
+    let world = connected(Plan::default());
+    written(&world, StreamKind::Message).with_pipe(|pipe| pipe.lengthens_next = true);
+    world.send(0, &[1], VOTE, 1, 10);
+    world.run_for(ms(35_000));
+    assert_eq!(tally().get("slow frames"), Some(&1));
+    assert!(world.connections().is_some());
 }
