@@ -129,8 +129,8 @@ impl<'a> ShardHealth<'a> {
             let contents = match shards.unsaved.as_deref() {
                 Some([]) => "each has its state in state.backup, which `restore --fill-from` takes, and may be moved away",
                 Some(_) => {
-                    "with a shared database each file unsaved-* keeps rows, which these sizes do not count, until you start \
-                     the program with that replica's directory, which saves its state there"
+                    "with a shared database each file unsaved-* keeps rows, which these sizes do not count, until you stop \
+                     the member and start its program with that replica's directory, which saves its state there"
                 }
                 None => "their rows in a shared database are not counted, and moving a directory deletes them",
             };

@@ -5,8 +5,6 @@ use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
 
-use rustix::fs::FlockOperation;
-
 use crate::cluster::gap::Origin;
 use crate::cluster::listing::list;
 use crate::cluster::recover::{NO_RECOVERY, inspect_in, recover_in};
@@ -63,7 +61,7 @@ pub fn read_log(
 }
 
 /// Returns the state of a replica that was [set aside](crate::ShardHealth::set_aside), to salvage writes that a
-/// [recovery](crate::Shard::recover) has lost. The member may run meanwhile.
+/// [recovery](crate::Shard::recover) has lost. The member may run meanwhile, unless it is of 0.8.0.
 ///
 /// `open` gets the directory of the state's own files, and opens the state as at a start. The state then gets all writes in the
 /// replica's log, also those that were [never committed](crate::Entry::is_salvaged). A state with its own files stores the writes
@@ -84,10 +82,7 @@ pub fn read_set_aside<S: StateMachine>(
 ) -> Result<S, Failure> {
     let path = existing(dir.as_ref()).map_err(|_| set_aside::not_set_aside())?;
     let open = || open(&path.join(STATE)).map_err(|error| Failure::Open(Arc::new(error)));
-    let dir = Directory::lock_to_read(path)?;
-    // A member of 0.8.0 holds this lock while it saves the state.
-    let _exclusive = dir.lock_state(FlockOperation::LockExclusive);
-    kept_state::read(&dir, open)
+    kept_state::read(&Directory::lock_to_read(path)?, open)
 }
 
 /// Turns the data directory of a stopped member into a new cluster, whose only member is at `url`. This is for a cluster

@@ -64,6 +64,7 @@ impl Settings {
 pub(crate) fn vocabulary(name: &str) -> Option<&'static str> {
     Some(match name {
         "admin_token" => "RAFTRING_TOKEN",
+        "dir" => "KV_DIR",
         "leader_priority" => "RAFTRING_LEADER_PRIORITY",
         "members" => "KV_MEMBERS",
         "name" => "KV_CLUSTER",

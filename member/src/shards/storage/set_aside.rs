@@ -113,6 +113,10 @@ pub(crate) fn find_directory(data: &impl Dir, shard: u16, replica: ReplicaId) ->
     Ok(None)
 }
 
+pub(crate) fn has_kept_prefix(name: &str) -> bool {
+    replica_in(name).is_some() && replica_of(name).is_none()
+}
+
 pub(crate) fn is_set_aside(name: &str) -> bool {
     name.starts_with(PREFIX)
 }
@@ -120,7 +124,7 @@ pub(crate) fn is_set_aside(name: &str) -> bool {
 /// The names of the replicas that are kept in a data directory, in the order of their shards.
 pub(crate) fn kept_names(data: &impl Dir) -> io::Result<Vec<String>> {
     let mut names = data.names()?;
-    names.retain(|name| replica_in(name).is_some() && replica_of(name).is_none());
+    names.retain(|name| has_kept_prefix(name));
     names.sort_by_key(|name| replica_in(name));
     Ok(names)
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use super::appliers::Appliers;
 use super::main_thread::MainThread;
 use super::runtime::Runtime;
-use super::salvage::save_kept_state;
+use super::salvage::{end_of_save, refuse_mistyped, save_kept_state};
 use super::states::open_storage;
 pub(crate) use super::states::{OpenStates, States};
 use crate::apply::progress::Progress;
@@ -64,11 +64,12 @@ impl<S: Sharded> RunningShards<S> {
         control: &StartControl,
         routes: Arc<dyn OperatorRoutes<Root>>,
     ) -> Result<Self, Failure> {
+        refuse_mistyped(path)?;
         let dir = Directory::lock(path)?.with_reads(&control.reads);
         let volume_bytes = dir.volume_bytes()?;
         let config = files::fit_to_volume(config, volume_bytes);
         if is_kept(&dir)? {
-            return Err(save_kept_state(&dir, &config, open_states, control)?);
+            return Err(end_of_save(save_kept_state(&dir, &config, open_states, control)));
         }
         Budget::SHARDS.warn_if_over_limit(&config);
         let (opening, states) = open_storage(&dir, &config, open_states)?;

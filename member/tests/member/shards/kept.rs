@@ -188,4 +188,9 @@ fn a_save_beside_the_member_can_be_cancelled_and_repeated_wherever_the_directory
         assert!(matches!(failure, Failure::KeptReplica(Some(_))), "{failure}");
     }
     assert_eq!(words_in(&moved), ["word"]);
+
+    fs::write(moved.join("state.backup"), "cut").expect("a file");
+    let failure =
+        Shards::open(&moved, program.config(), LAYOUT, salvager.new_state()).expect_err("no member");
+    assert!(failure.to_string().contains("cannot be saved"), "{failure}");
 }

@@ -195,7 +195,10 @@ fn a_rebuilt_replica_keeps_its_rows_until_its_state_is_saved_wherever_its_direct
             Shards::start_shared(kept, config.clone(), Layout::everywhere(2), |_| Ok(Database(database)));
         starting.wait().expect_err("no member")
     };
-    assert!(matches!(save(&dir.join("elsewhere")), Failure::Layout(_)));
+    assert!(matches!(save(&dir.join("elsewhere")), Failure::Config { .. }));
+    for mistyped in ["replaced-shard-1-99", "replace-shard-1-1"].map(|name| dir.join(name)) {
+        assert!(matches!(save(&mistyped), Failure::Config { .. }) && !mistyped.exists());
+    }
 
     // The operator tries to put the replica back into service.
     cluster.stop(0).expect("a stop");
