@@ -7,9 +7,10 @@
 #   perf/run.sh --quick                a short comparison, within three minutes after the build; too few rounds to rank
 #   perf/run.sh --rivals               compared with etcd's rafthttp in Go, gRPC with tonic, and plain TCP on tokio and
 #                                      on monoio: five rounds
-#   perf/run.sh --rival tonic ...      only this transport, in any comparison: go-rafthttp, tcp-tokio, tcp-monoio or tonic
+#   perf/run.sh --rival tonic ...      only this transport, in any comparison: go-rafthttp, tcp-tokio, tcp-tuned,
+#                                      tcp-monoio or tonic
 #   perf/run.sh quorum                 quorum latency, beside plain TCP and tonic (4 minutes)
-#   perf/run.sh sweep                  quorum latency and the highest rate with 3 to 127 followers, as an SVG
+#   perf/run.sh sweep                  quorum latency and the highest rate with 3 to 511 followers, as an SVG
 #   perf/run.sh --tls                  TLS compared with plain TCP, and with tokio-rustls: five rounds
 #   perf/run.sh --driver epoll         without io_uring; also after --quick, --rivals and single runs
 #   perf/run.sh --report page.html     another place for the page of plots; also after --quick and --rivals
@@ -83,7 +84,7 @@ build_go() (
 path_of() {
     case $1 in
     go-rafthttp) echo "$target/$1" ;;
-    tcp-tokio | tcp-monoio | tonic) echo "$programs/$1" ;;
+    tcp-tokio | tcp-tuned | tcp-monoio | tonic) echo "$programs/$1" ;;
     *) return 1 ;;
     esac
 }
@@ -102,7 +103,7 @@ build_rivals() {
                 continue
             fi
             ;;
-        tcp-monoio) packages=$packages$IFS--bin=$rival ;;
+        tcp-tuned | tcp-monoio) packages=$packages$IFS--bin=$rival ;;
         tonic) packages=$packages$IFS--package=raftring-perf-tonic$IFS--bin=$rival ;;
         esac
         rival_flags=$rival_flags$IFS--rival=$(path_of "$rival")
@@ -248,10 +249,11 @@ if [ -z "$rivals" ]; then
     case ${1-} in
     --quick) rivals=go-rafthttp ;;
     --rivals | figures | goals) rivals=go-rafthttp${IFS}tcp-tokio${IFS}tcp-monoio${IFS}tonic ;;
-    quorum | sweep) rivals=tcp-tokio${IFS}tonic ;;
+    quorum) rivals=tcp-tokio${IFS}tonic ;;
+    sweep) rivals=tcp-tokio${IFS}tcp-tuned${IFS}tonic ;;
     --tls) rivals=tcp-tokio ;;
     -h | --help | -V | --version | [!-]*) ;;
-    *) has --suite || has -- || has --rival || rivals=tcp-tokio ;;
+    *) has --suite || has -- || has --rival || rivals=tcp-tokio${IFS}tcp-tuned ;;
     esac
 fi
 

@@ -12,7 +12,7 @@ use raftring::{CoresConfig, Driver, Spin};
 use crate::affinity::{self, default_cores};
 use crate::engine::EngineArgs;
 use crate::measure::floor::link::Wait;
-use crate::measure::plan::{Host, Mode, Pace, Plan, Receive, Sending, WINDOW};
+use crate::measure::plan::{Host, Mode, PROPOSALS_PER_CALL, Pace, Plan, Receive, Sending, WINDOW};
 use crate::member::MemberArgs;
 use crate::member::spread::SpreadArgs;
 use crate::quantity::{count, duration, mebibytes, rate, size, size_in_memory};
@@ -199,6 +199,12 @@ pub struct ProposeArgs {
     /// Proposals that are due at the same time.
     #[arg(long, default_value_t = 1, value_name = "B", value_parser = count)]
     pub burst: usize,
+    /// The most bursts that a leader which is behind its schedule sends in one call.
+    #[arg(long, default_value_t = PROPOSALS_PER_CALL, value_name = "N", value_parser = count)]
+    pub proposals_per_call: usize,
+    /// So many of the first --cores are the leader's. Each sends every proposal to its own share of the followers.
+    #[arg(long, default_value_t = 1, value_name = "N", value_parser = count)]
+    pub leader_cores: usize,
     /// The calls of the transport.
     #[command(flatten)]
     pub calls: CallArgs,
@@ -352,7 +358,7 @@ pub enum Suite {
     Figures,
     /// Quorum latency: 3 and 15 followers at 2,000 and 20,000 proposals/s, also with `--spin never`.
     Quorum,
-    /// Quorum latency and the highest sustained rate with 3 to 127 followers, plotted as `sweep.svg`.
+    /// Quorum latency and the highest sustained rate with 3 to 511 followers, plotted as `sweep.svg`.
     Sweep,
 }
 
@@ -441,6 +447,8 @@ impl LoadArgs {
             warmup: self.warmup,
             spin: self.spin,
             cores: self.cores.clone(),
+            proposals_per_call: PROPOSALS_PER_CALL,
+            leader_cores: 1,
             black_hole: false,
             send: Sending::Lent,
             receive: Receive::Lent,
@@ -473,7 +481,16 @@ impl ProposeArgs {
             // Without the schedule, which every plan of this mode needs, the other flags are those of a push.
             let pace = Some(Pace { rate, burst: self.burst });
             let CallArgs { send, receive } = self.calls;
-            let plan = Plan { mode: Mode::Load, pace, send, receive, ..self.load.plan(Mode::Push)? };
+            let Self { proposals_per_call, leader_cores, .. } = *self;
+            let plan = Plan {
+                mode: Mode::Load,
+                pace,
+                send,
+                receive,
+                proposals_per_call,
+                leader_cores,
+                ..self.load.plan(Mode::Push)?
+            };
             plan.check().map(|()| plan)
         };
         self.rate.iter().map(plan).collect()
@@ -519,6 +536,8 @@ impl BlackHoleArgs {
             warmup: Duration::from_secs(1),
             spin: CoresConfig::default().spin,
             cores: self.cores.clone(),
+            proposals_per_call: PROPOSALS_PER_CALL,
+            leader_cores: 1,
             black_hole: false,
             send: Sending::Lent,
             receive: Receive::Lent,

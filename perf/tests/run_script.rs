@@ -54,7 +54,7 @@ fn flags_of_the_caller_replace_the_defaults() {
         other => panic!("{line} is no comparison: {other:?}"),
     };
     let what = |args: &CompareArgs| (args.suite, args.turns.rounds, args.turns.rivals.len());
-    assert_eq!(what(&compare("")), (Suite::Overview, 5, 1));
+    assert_eq!(what(&compare("")), (Suite::Overview, 5, 2));
     assert!(compare("--lto --details").turns.rivals[0].ends_with("lto/tcp-tokio"));
     assert_eq!(what(&compare("--suite full")), (Suite::Full, 1, 0));
     assert_eq!(what(&compare("--quick")), (Suite::Quick, 3, 1));

@@ -32,9 +32,10 @@ const OVERTIME_MAX: Duration = Duration::from_secs(60);
 const FLOOR_VARIANTS_MAX: u32 = 10;
 
 /// The baselines in `rivals/`, each with the flags of which it has only one value. It refuses other values.
-const FIXED_FLAGS: [(&str, &[(&str, &str)]); 4] = [
+const FIXED_FLAGS: [(&str, &[(&str, &str)]); 5] = [
     ("tcp-monoio", &[SLEEPS]),
     ("tcp-tokio", &[SLEEPS, EPOLL]),
+    ("tcp-tuned", &[EPOLL]),
     ("tonic", &[SLEEPS, EPOLL]),
     (RAFTHTTP, &[SLEEPS, EPOLL, ("--host", "thread"), ("--send", "owned"), ("--receive", "owned")]),
 ];

@@ -148,6 +148,10 @@ impl<'a> Comparison<'a> {
                 if self.args.load.is_empty() && sweep::is_cost_probe(&self.cases[case].name) {
                     players.retain(|program| self.programs[*program].name == self.baseline());
                 }
+                let is_beside_baseline = self.is_overview() && self.baseline() != overview::TUNED_TCP;
+                if is_beside_baseline && !overview::is_for_tuned(&self.cases[case].name) {
+                    players.retain(|program| self.programs[*program].name != overview::TUNED_TCP);
+                }
                 let first = round % players.len();
                 players.rotate_left(first);
                 turns.extend(players.into_iter().map(|program| (round, case, program)));

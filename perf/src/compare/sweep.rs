@@ -13,7 +13,7 @@ use crate::results::result_line::ResultLine;
 use crate::results::saved::{self, Load};
 use crate::results::spread::Spread;
 
-const FOLLOWERS: [usize; 6] = [3, 7, 15, 31, 63, 127];
+const FOLLOWERS: [usize; 8] = [3, 7, 15, 31, 63, 127, 255, 511];
 
 /// The rate of a mostly idle leader. The leader and the followers together take about this much.
 pub(super) const IDLE: &str = "0.5cpu";

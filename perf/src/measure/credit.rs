@@ -81,11 +81,9 @@ impl Credits {
         other.processed.load(Ordering::SeqCst) < frontier
     }
 
-    /// Called by the load when it no longer waits.
-    pub fn withdraw(&self) {
-        for follower in &self.followers {
-            follower.waited_for.store(NOT_WAITED_FOR, Ordering::Relaxed);
-        }
+    /// Called by the load when it no longer waits for this follower.
+    pub fn withdraw(&self, follower: usize) {
+        self.followers[follower].waited_for.store(NOT_WAITED_FOR, Ordering::Relaxed);
     }
 }
 

@@ -11,17 +11,14 @@
 //! the measured window are sent even if the load has fallen behind at its end. While too many proposals wait for a
 //! quorum ([`Plan::uncommitted_max`](crate::measure::plan::Plan::uncommitted_max)), further ones are sent late.
 
+use std::iter::StepBy;
 use std::ops::Range;
 use std::sync::Arc;
 
 use crate::measure::batch::Batch;
 use crate::measure::meter::Meter;
-use crate::measure::plan::{Mode, Pace, Plan};
+use crate::measure::plan::{Mode, PROPOSALS_PER_CALL, Pace, Plan};
 use crate::measure::quorum;
-
-/// Maximum number of late bursts in one `send`, so that a delayed load does not send its whole backlog at
-/// once.
-const BURSTS_PER_SEND_MAX: u64 = 16;
 
 /// How long an open loop may take at the end to send what was due before, in nanoseconds. What is left then counts as
 /// dropped.
@@ -45,13 +42,14 @@ pub enum Turn {
 pub struct Schedule {
     pace: Pace,
     start: u64,
+    bursts_per_send_max: u64,
 }
 
 impl Schedule {
     /// A schedule whose first burst is due at `start` on the run's clock.
     #[must_use]
     pub fn new(pace: Pace, start: u64) -> Self {
-        Self { pace, start }
+        Self { pace, start, bursts_per_send_max: PROPOSALS_PER_CALL as u64 }
     }
 
     /// When burst `n` is due on the run's clock.
@@ -70,7 +68,7 @@ impl Schedule {
     #[must_use]
     pub fn due_by(&self, now: u64, first: u64) -> Range<u64> {
         let mut end = first;
-        while self.due(end) <= now && end - first < BURSTS_PER_SEND_MAX {
+        while self.due(end) <= now && end - first < self.bursts_per_send_max {
             end += 1;
         }
         first..end
@@ -78,6 +76,7 @@ impl Schedule {
 }
 
 /// The load of one leader.
+#[derive(Clone)]
 pub struct Load {
     meter: Arc<Meter>,
     batch: u64,
@@ -88,7 +87,9 @@ pub struct Load {
     schedule: Option<Schedule>,
     is_open_loop: bool,
     bursts: u64,
-    /// The number of the next message for each follower.
+    /// The followers to which this load sends.
+    followers: StepBy<Range<usize>>,
+    /// The number of the next message for each follower of the plan.
     next: Vec<u64>,
 }
 
@@ -101,12 +102,28 @@ impl Load {
             batch: plan.batch() as u64,
             in_flight_max: plan.in_flight_max() as u64,
             uncommitted_max: plan.uncommitted_max() as u64,
-            other_cpus: plan.cores[1..].to_vec(),
-            schedule: plan.pace.map(|pace| Schedule::new(pace, meter.clock.now())),
+            other_cpus: plan.cores[plan.leader_cores..].to_vec(),
+            schedule: plan.pace.map(|pace| Schedule {
+                pace,
+                start: meter.clock.now(),
+                bursts_per_send_max: plan.proposals_per_call as u64,
+            }),
+            followers: (0..plan.followers).step_by(1),
             is_open_loop: plan.mode == Mode::Load,
             bursts: 0,
             next: vec![0; plan.followers],
         }
+    }
+
+    /// The part of this load that one of the leader's cores sends. All parts have the same schedule.
+    #[must_use]
+    pub fn part_of_core(&self, plan: &Plan, core: usize) -> Self {
+        Self { followers: (core..plan.followers).step_by(plan.leader_cores), ..self.clone() }
+    }
+
+    /// Ends the waits that this load has declared.
+    pub fn withdraw(&self) {
+        self.followers.clone().for_each(|follower| self.meter.credits.withdraw(follower));
     }
 
     /// The schedule, if it has one.
@@ -158,7 +175,7 @@ impl Load {
                 let due = schedule.due(burst);
                 self.meter.late(due, now);
                 let stamp = if self.is_open_loop { due } else { now };
-                for follower in 0..self.next.len() {
+                for follower in self.followers.clone() {
                     self.offer(follower, stamp, batch);
                 }
                 self.bursts += 1;
@@ -179,15 +196,18 @@ impl Load {
 
     /// False while too many proposals of an open loop wait for a quorum.
     fn may_propose(&self) -> bool {
-        let keeping_up = (0..self.next.len()).filter(|&to| self.in_flight(to) < self.uncommitted_max);
-        !self.is_open_loop || keeping_up.count() >= quorum::needed(self.next.len())
+        let keeping_up = self.followers.clone().filter(|&to| self.in_flight(to) < self.uncommitted_max);
+        !self.is_open_loop || keeping_up.count() >= quorum::needed(self.followers.len())
     }
 
     /// Declares for each follower the frontier that allows the next proposal.
     fn may_wait_for_quorum(&self) -> bool {
-        for (follower, &next) in self.next.iter().enumerate() {
+        for follower in self.followers.clone() {
             // The frontiers are read again below, after all declarations.
-            _ = self.meter.credits.declare(follower, (next + 1).saturating_sub(self.uncommitted_max));
+            _ = self
+                .meter
+                .credits
+                .declare(follower, (self.next[follower] + 1).saturating_sub(self.uncommitted_max));
         }
         !self.may_propose()
     }
@@ -201,7 +221,7 @@ impl Load {
         }
         let left = due.saturating_sub(self.bursts);
         self.bursts += left;
-        (0..self.next.len()).for_each(|follower| self.meter.skipped(follower, left * self.batch));
+        self.followers.clone().for_each(|follower| self.meter.skipped(follower, left * self.batch));
         Turn::Over
     }
 
@@ -218,7 +238,7 @@ impl Load {
     fn turn_windowed(&mut self, batch: &mut Batch) -> Turn {
         loop {
             let now = self.meter.clock.now();
-            for follower in 0..self.next.len() {
+            for follower in self.followers.clone() {
                 if self.room(follower) >= self.batch {
                     self.append(follower, now, batch);
                 }

@@ -19,6 +19,9 @@ pub const BATCH_MAX: usize = 64;
 /// dropped. This bounds the memory of the send stamps (16 bytes each).
 pub const RATED_BURSTS_MAX: usize = 1 << 16;
 
+/// The default of `--proposals-per-call`, so that a delayed load does not send its whole backlog at once.
+pub const PROPOSALS_PER_CALL: usize = 16;
+
 /// The default of `--window`.
 pub const WINDOW: usize = 1024;
 
@@ -131,6 +134,10 @@ pub struct Plan {
     pub spin: Spin,
     /// The cores to run on; the leader gets the first.
     pub cores: Vec<usize>,
+    /// The most bursts that a late load sends in one call.
+    pub proposals_per_call: usize,
+    /// So many of the first cores are the leader's, and each sends to its own followers.
+    pub leader_cores: usize,
     /// Whether there is an additional, unresponsive follower.
     pub black_hole: bool,
     /// How the leader sends its messages in push mode.
@@ -151,6 +158,13 @@ impl Plan {
         ensure!(
             self.entries_per_message > 0,
             "--entries-per-message 0 has no index to follow: give at least 1"
+        );
+        ensure!(self.proposals_per_call > 0, "--proposals-per-call 0 never sends: give at least 1");
+        let leader_cores_max = if self.host == Host::Core { self.cores.len().min(self.followers) } else { 1 };
+        ensure!(
+            (1..=leader_cores_max.max(1)).contains(&self.leader_cores),
+            "--leader-cores {} needs --host core, and at least 1 and at most as many as --cores and --followers",
+            self.leader_cores
         );
         ensure!(self.window > 0, "--window 0 never lets a message go: give at least 1");
         ensure!(!self.duration.is_zero(), "--duration 0 measures nothing: give a time such as 4s");
@@ -210,16 +224,16 @@ impl Plan {
         let cores = self.cores.len();
         match member {
             0 => 0,
-            _ if cores == 1 => 0,
+            follower if cores == self.leader_cores => (follower - 1) % cores,
             follower if self.is_in_pairs() => (follower - 1) % cores,
-            follower => 1 + (follower - 1) % (cores - 1),
+            follower => self.leader_cores + (follower - 1) % (cores - self.leader_cores),
         }
     }
 
     /// The core of the leader's end of this follower's connections.
     #[must_use]
     pub fn leaders_core(&self, follower: usize) -> usize {
-        if self.is_in_pairs() { self.core_of(follower) } else { 0 }
+        if self.is_in_pairs() { self.core_of(follower) } else { (follower - 1) % self.leader_cores }
     }
 
     fn is_in_pairs(&self) -> bool {
@@ -235,6 +249,9 @@ impl Plan {
             self.has_window(default_window).then(|| format!(" --window {}", self.window)),
             pushed.map(|pace| format!(" --rate {}", pace.rate)),
             (burst != 1).then(|| format!(" --burst {burst}")),
+            (self.proposals_per_call != PROPOSALS_PER_CALL)
+                .then(|| format!(" --proposals-per-call {}", self.proposals_per_call)),
+            (self.leader_cores != 1).then(|| format!(" --leader-cores {}", self.leader_cores)),
             (self.send == Sending::Owned).then(|| " --send owned".to_owned()),
             (self.receive == Receive::Owned).then(|| " --receive owned".to_owned()),
             match self.spin {
@@ -267,6 +284,12 @@ impl Plan {
         );
         if let Some(pace) = self.pace {
             label += &format!("-{pace}");
+        }
+        if self.proposals_per_call != PROPOSALS_PER_CALL {
+            label += &format!("-p{}", self.proposals_per_call);
+        }
+        if self.leader_cores != 1 {
+            label += &format!("-l{}", self.leader_cores);
         }
         if !self.remote.is_empty() {
             label += "-remote";
@@ -355,6 +378,8 @@ pub(crate) mod tests {
             warmup: Duration::from_millis(10),
             spin: Spin::Never,
             cores: vec![0],
+            proposals_per_call: PROPOSALS_PER_CALL,
+            leader_cores: 1,
             black_hole: false,
             send: Sending::Lent,
             receive: Receive::Lent,

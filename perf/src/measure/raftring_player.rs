@@ -101,7 +101,7 @@ struct Member {
 }
 
 /// The running load; it ends when the run is over.
-struct Running(Option<Receiver<()>>);
+struct Running(Vec<Receiver<()>>);
 
 impl Cluster {
     fn start(plan: &Plan, meter: &Arc<Meter>) -> Result<Self> {
@@ -243,11 +243,11 @@ impl Cluster {
         match (self.plan.mode, self.plan.host) {
             (Mode::Rtt, Host::Thread) => {
                 leader.send_ref(rtt::messages(&self.members[0].leader.start()));
-                Ok(Running(None))
+                Ok(Running(Vec::new()))
             }
             (Mode::Rtt, Host::Core) => {
                 let circles = Arc::clone(&self.members[0].leader);
-                self.on_leaders_core(move || async move {
+                self.on_core(0, move || async move {
                     let _ = leader.send_ref(rtt::messages(&circles.start()));
                 })
             }
@@ -263,23 +263,32 @@ impl Cluster {
                     });
                     let _ = done.send(());
                 });
-                Ok(Running(Some(running)))
+                Ok(Running(vec![running]))
             }
             (Mode::Push | Mode::Load, Host::Core) => {
-                let (mut load, owns) = (Load::new(&self.plan, &self.meter), self.plan.send == Sending::Owned);
-                let signal = Signal::new();
-                let raise = signal.clone();
-                self.meter.credits.wake_with(Box::new(move || raise.raise()));
-                self.on_leaders_core(move || async move {
-                    let send = |batch: &Batch| send(&leader, batch, owns);
-                    drive::on_core(&mut load, send, async || signal.raised().await).await;
-                })
+                let whole = Load::new(&self.plan, &self.meter);
+                let owns = self.plan.send == Sending::Owned;
+                let signals = Vec::from_iter((0..self.plan.leader_cores).map(|_| Signal::new()));
+                let raised = signals.clone();
+                self.meter.credits.wake_with(Box::new(move || raised.iter().for_each(Signal::raise)));
+                let mut running = Vec::new();
+                for (core, signal) in signals.into_iter().enumerate() {
+                    let mut load = whole.part_of_core(&self.plan, core);
+                    let leader = leader.clone();
+                    let part = self.on_core(core, move || async move {
+                        let send = |batch: &Batch| send(&leader, batch, owns);
+                        drive::on_core(&mut load, send, async || signal.raised().await).await;
+                    });
+                    running.extend(part?.0);
+                }
+                Ok(Running(running))
             }
         }
     }
 
-    fn on_leaders_core<F: Future<Output = ()> + 'static>(
+    fn on_core<F: Future<Output = ()> + 'static>(
         &self,
+        core: usize,
         make: impl FnOnce() -> F + Send + 'static,
     ) -> Result<Running> {
         let (done, running) = channel();
@@ -290,8 +299,8 @@ impl Cluster {
                 let _ = done.send(());
             }
         };
-        self.cores.spawn(0, task)?;
-        Ok(Running(Some(running)))
+        self.cores.spawn(core, task)?;
+        Ok(Running(vec![running]))
     }
 
     fn count_writes(&self) {
@@ -343,10 +352,8 @@ fn feed(leader: &Transport, hole: u64, batch: &Batch) {
 
 impl Running {
     fn end(self) -> Result<()> {
-        match self.0 {
-            Some(running) => running.recv_timeout(STOP_MAX).context("the load did not end with the run"),
-            None => Ok(()),
-        }
+        let ended = self.0.iter().try_for_each(|running| running.recv_timeout(STOP_MAX));
+        ended.context("the load did not end with the run")
     }
 }
 

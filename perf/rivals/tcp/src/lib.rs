@@ -4,17 +4,19 @@
 //! Member::send ─> Outbox (encoded messages) ─> writer ══ one connection a pair ══> reader ─> Incoming ─> Member
 //! ```
 //!
-//! Each pair of members has one connection, which carries both directions: messages as prost encodes
-//! them, each behind its length. All that waits for a connection goes out in one write, and a read
+//! Each pair of members has one connection, which carries both directions: [encoded](codec) messages,
+//! each behind its length. All that waits for a connection goes out in one write, and a read
 //! takes all that is there. Each core has a thread with a runtime of its own,
 //! and both ends of a connection are on the cores where raftring has them.
 //!
 //! Connections have `TCP_NODELAY`, and messages are encoded straight into the write buffer. tokio polls its sockets
 //! every 16 tasks, which lowers its latency with many followers.
 
+pub mod codec;
 pub mod on_tokio;
 #[cfg(test)]
 mod tests;
+pub mod tuned;
 
 use std::borrow::Borrow;
 use std::env;
@@ -22,12 +24,12 @@ use std::iter;
 use std::net::{Shutdown, TcpStream};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::thread;
+use std::time::Duration;
 
 use anyhow::{Result, anyhow, ensure};
 use bytes::{Buf, Bytes, BytesMut};
-use prost::Message as _;
 use raftring::raftpb::Message;
-use raftring::{Driver, Tls};
+use raftring::{Driver, Spin, Tls};
 use raftring_perf::credit::Wake;
 use raftring_perf::floor::link::{self, Wait};
 use raftring_perf::inbox::Inbox;
@@ -39,6 +41,8 @@ use raftring_perf::player::Player;
 use raftring_perf::scratch::Scratch;
 use raftring_perf::{affinity, certificate, drive, rtt};
 use rustc_hash::FxHashMap;
+
+use crate::codec::Codec;
 
 /// Every program that links this crate has the allocator of raftring-perf.
 #[cfg(not(test))]
@@ -52,6 +56,9 @@ pub const READ_BYTES: usize = 256 << 10;
 /// without credit meanwhile, and the two would take turns instead of working at the same time.
 const MESSAGES_MAX: usize = 128;
 
+/// No program sustains a load of so many messages per second to all followers without batching most of them.
+const SATURATING_RATE: u64 = 3_000_000;
+
 /// Plays over plain TCP, with a runtime that reads and writes.
 pub struct Tcp {
     /// The name in `RESULT impl=`.
@@ -60,6 +67,10 @@ pub struct Tcp {
     pub has_tls: bool,
     /// Whether it can use io_uring. Every runtime can use epoll.
     pub has_io_uring: bool,
+    /// Whether its idle threads can poll.
+    pub can_spin: bool,
+    /// How it encodes messages.
+    pub codec: Codec,
     /// Serves what is on one core, on a thread that is pinned to it, until every connection is closed.
     pub serve: fn(Share) -> Result<()>,
 }
@@ -75,6 +86,10 @@ pub struct Share {
     pub tls: Option<Tls>,
     /// The I/O driver of the runtime.
     pub driver: Driver,
+    /// How long an idle thread may poll before it sleeps.
+    pub poll_time: Option<Duration>,
+    /// The load measures the highest rate, and no latency.
+    pub is_saturated: bool,
 }
 
 /// A member's end of the connection to another one.
@@ -95,7 +110,7 @@ impl Player for Tcp {
     }
 
     fn can_spin(&self) -> bool {
-        false
+        self.can_spin
     }
 
     fn play(&self, plan: &Plan, meter: &Arc<Meter>, watch: &mut dyn FnMut()) -> Result<()> {
@@ -105,15 +120,24 @@ impl Player for Tcp {
             "{} has no io_uring: give --driver epoll, or leave it out",
             self.name
         );
+        ensure!(plan.leader_cores == 1, "{} has one leader core: leave --leader-cores out", self.name);
         let files = if plan.tls { Some(Scratch::new(&env::temp_dir())?) } else { None };
         let tls = files.as_ref().map(|files| certificate::make(files.path())).transpose()?;
-        let share = |_| Share { tls: tls.clone(), driver: plan.driver, ..Share::default() };
+        let poll_time = match plan.spin {
+            Spin::Never => None,
+            Spin::Adaptive(time) | Spin::Always(time) => Some(time),
+        };
+        let is_saturated = plan.pace.map_or(plan.mode == Mode::Push, |pace| {
+            pace.rate.saturating_mul(plan.followers as u64) >= SATURATING_RATE
+        });
+        let share =
+            |_| Share { tls: tls.clone(), driver: plan.driver, poll_time, is_saturated, ..Share::default() };
         let mut shares: Vec<Share> = plan.cores.iter().map(share).collect();
-        let leader = Arc::new(Member::new(0, plan, meter));
+        let leader = Arc::new(Member::new(0, plan, meter, self.codec));
         let mut members = vec![Arc::clone(&leader)];
         let mut sockets = Vec::new();
         for number in 1..=plan.followers {
-            let follower = Arc::new(Member::new(number, plan, meter));
+            let follower = Arc::new(Member::new(number, plan, meter, self.codec));
             let (near, far) = link::connect(Wait::Park)?;
             sockets.extend([near.try_clone()?, far.try_clone()?]);
             shares[plan.leaders_core(number)].ends.push(End::new(near, &leader, number)?);
@@ -155,7 +179,7 @@ impl End {
     fn new(socket: TcpStream, member: &Arc<Member>, other: usize) -> Result<Self> {
         let outbox = Arc::clone(&member.outboxes[&member_id(other)]);
         let receiver = Arc::clone(member);
-        let incoming = Incoming::new(move |messages| receiver.receive(messages));
+        let incoming = Incoming::new(outbox.codec, move |messages| receiver.receive(messages));
         Ok(Self { socket, is_leaders: member.number == 0, outbox, incoming })
     }
 }
@@ -177,14 +201,16 @@ pub struct Member {
 }
 
 impl Member {
-    fn new(number: usize, plan: &Plan, meter: &Arc<Meter>) -> Self {
+    fn new(number: usize, plan: &Plan, meter: &Arc<Meter>, codec: Codec) -> Self {
         let others = if number == 0 { 1..=plan.followers } else { 0..=0 };
         Self {
             number,
             mode: plan.mode,
             meter: Arc::clone(meter),
             circles: rtt::Leader::new(plan, meter),
-            outboxes: others.map(|other| (member_id(other), Arc::default())).collect(),
+            outboxes: others
+                .map(|other| (member_id(other), Arc::new(Outbox { codec, ..Outbox::default() })))
+                .collect(),
             inbox: (plan.mode != Mode::Push && plan.host == Host::Thread).then(Inbox::default),
             owns_sent: number == 0 && plan.send == Sending::Owned,
             owns_received: plan.receive == plan::Receive::Owned,
@@ -238,6 +264,7 @@ impl Member {
 /// The encoded messages that wait for a connection.
 #[derive(Default)]
 pub struct Outbox {
+    codec: Codec,
     waiting: Mutex<Vec<u8>>,
     wake: OnceLock<Wake>,
 }
@@ -259,14 +286,11 @@ impl Outbox {
     }
 
     /// Encodes messages behind those that wait, and wakes the writer if there were none.
-    ///
-    /// # Panics
-    /// Never: a `Vec` has room for everything.
     pub fn push(&self, messages: impl IntoIterator<Item = impl Borrow<Message>>) {
         let mut waiting = self.lock();
         let was_empty = waiting.is_empty();
         for message in messages {
-            message.borrow().encode_length_delimited(&mut *waiting).expect("a Vec has room for everything");
+            self.codec.encode(message.borrow(), &mut waiting);
         }
         drop(waiting);
         if let Some(wake) = self.wake.get().filter(|_| was_empty) {
@@ -281,6 +305,7 @@ impl Outbox {
 
 /// Gives a member the messages that are in the bytes of one connection.
 pub struct Incoming {
+    codec: Codec,
     receive: Receive,
     /// Written over again and again, so that their lists of entries are allocated once.
     messages: Vec<Message>,
@@ -290,8 +315,8 @@ type Receive = Box<dyn FnMut(&mut [Message]) + Send>;
 
 impl Incoming {
     /// Calls `receive` with all messages of this connection. It may take them out or leave them.
-    pub fn new(receive: impl FnMut(&mut [Message]) + Send + 'static) -> Self {
-        Self { receive: Box::new(receive), messages: vec![Message::default(); MESSAGES_MAX] }
+    pub fn new(codec: Codec, receive: impl FnMut(&mut [Message]) + Send + 'static) -> Self {
+        Self { codec, receive: Box::new(receive), messages: vec![Message::default(); MESSAGES_MAX] }
     }
 
     /// Takes every whole message off `bytes`.
@@ -310,7 +335,7 @@ impl Incoming {
         while whole.has_remaining() {
             let mut count = 0;
             while whole.has_remaining() && count < self.messages.len() {
-                self.messages[count].merge_length_delimited(&mut whole)?;
+                self.codec.decode(&mut self.messages[count], &mut whole)?;
                 count += 1;
             }
             let messages = &mut self.messages[..count];

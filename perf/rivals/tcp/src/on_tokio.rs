@@ -59,7 +59,16 @@ pub async fn run_load(mut load: Load, leader: &Member) {
     drive::on_core(&mut load, |batch| leader.send(batch), async || woken.notified().await).await;
 }
 
-async fn read(mut socket: impl AsyncRead + Unpin, mut incoming: Incoming) -> Result<()> {
+async fn read(socket: impl AsyncRead + Unpin, incoming: Incoming) -> Result<()> {
+    read_then(socket, incoming, || ()).await
+}
+
+/// Reads until the connection ends, and calls `after_read` for each read.
+pub(crate) async fn read_then(
+    mut socket: impl AsyncRead + Unpin,
+    mut incoming: Incoming,
+    after_read: impl Fn(),
+) -> Result<()> {
     let mut bytes = BytesMut::with_capacity(READ_BYTES);
     loop {
         match socket.read_buf(&mut bytes).await {
@@ -70,11 +79,20 @@ async fn read(mut socket: impl AsyncRead + Unpin, mut incoming: Incoming) -> Res
         };
         incoming.take(&mut bytes)?;
         bytes.reserve(READ_BYTES);
+        after_read();
     }
 }
 
-/// Writes until the connection fails, which its reader reports.
-async fn write(mut socket: impl AsyncWrite + Unpin, outbox: Arc<Outbox>) {
+async fn write(socket: impl AsyncWrite + Unpin, outbox: Arc<Outbox>) {
+    write_after(socket, outbox, || async {}).await;
+}
+
+/// Writes until the connection fails, which its reader reports. A writer that is woken first waits for its `turn`.
+pub(crate) async fn write_after<T: Future>(
+    mut socket: impl AsyncWrite + Unpin,
+    outbox: Arc<Outbox>,
+    turn: impl Fn() -> T,
+) {
     let (woken, wake) = notify();
     outbox.wake_with(wake);
     let mut bytes = Vec::new();
@@ -86,6 +104,7 @@ async fn write(mut socket: impl AsyncWrite + Unpin, outbox: Arc<Outbox>) {
             }
         }
         woken.notified().await;
+        turn().await;
     }
 }
 

@@ -33,13 +33,15 @@ fn allocations(send: Sending, receive: plan::Receive) -> [u64; 2] {
         warmup: Duration::ZERO,
         spin: Spin::Never,
         cores: vec![0],
+        proposals_per_call: plan::PROPOSALS_PER_CALL,
+        leader_cores: 1,
         black_hole: false,
         send,
         receive,
     };
     let meter = Arc::new(Meter::new(&plan));
-    let [leader, follower] = [0, 1].map(|number| Member::new(number, &plan, &meter));
-    let mut incoming = Incoming::new(move |messages| follower.receive(messages));
+    let [leader, follower] = [0, 1].map(|number| Member::new(number, &plan, &meter, Codec::Prost));
+    let mut incoming = Incoming::new(Codec::Prost, move |messages| follower.receive(messages));
     let message = Message { to: Some(member_id(1)), entries: vec![Entry::default()], ..Message::default() };
     let (batch, mut bytes) = (vec![message; MESSAGES as usize], Vec::new());
 
@@ -58,4 +60,33 @@ fn only_owned_messages_are_allocated_one_by_one() {
     assert_eq!(allocations(Sending::Lent, plan::Receive::Lent), [0, 0]);
     assert_eq!(allocations(Sending::Owned, plan::Receive::Lent), [1, 0]);
     assert_eq!(allocations(Sending::Lent, plan::Receive::Owned), [0, 1]);
+}
+
+#[test]
+fn each_codec_returns_what_it_was_given() {
+    let entry =
+        |index| Entry { r#type: Some(0), term: Some(3), index: Some(index), data: Some("abc".into()) };
+    let append = Message {
+        r#type: Some(raftring::raftpb::MessageType::MsgApp as i32),
+        to: Some(1),
+        from: Some(2),
+        term: Some(3),
+        log_term: Some(4),
+        index: Some(5),
+        commit: Some(6),
+        entries: vec![entry(6), entry(7)],
+        ..Message::default()
+    };
+    let other = Message { to: Some(9), ..Message::default() };
+    for codec in [Codec::Prost, Codec::FixedWidth] {
+        let mut bytes = Vec::new();
+        [&append, &other, &append].into_iter().for_each(|message| codec.encode(message, &mut bytes));
+        let mut bytes = Bytes::from(bytes);
+        for wanted in [&append, &other, &append] {
+            let mut message = Message::default();
+            codec.decode(&mut message, &mut bytes).expect("a message");
+            assert_eq!(&message, wanted);
+        }
+        assert!(bytes.is_empty());
+    }
 }

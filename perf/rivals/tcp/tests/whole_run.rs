@@ -1,4 +1,4 @@
-//! Whole runs of both programs: every message arrives, and the figures fit the flags.
+//! Whole runs of all programs: every message arrives, and the figures fit the flags.
 
 use std::fs;
 use std::io::{BufRead, BufReader};
@@ -7,10 +7,13 @@ use std::time::Instant;
 
 use raftring_perf::result_line::ResultLine;
 
-const PROGRAMS: [(&str, &str); 2] =
-    [("tcp-tokio", env!("CARGO_BIN_EXE_tcp-tokio")), ("tcp-monoio", env!("CARGO_BIN_EXE_tcp-monoio"))];
+const PROGRAMS: [(&str, &str); 3] = [
+    ("tcp-tuned", env!("CARGO_BIN_EXE_tcp-tuned")),
+    ("tcp-tokio", env!("CARGO_BIN_EXE_tcp-tokio")),
+    ("tcp-monoio", env!("CARGO_BIN_EXE_tcp-monoio")),
+];
 
-/// Runs both programs, until each has moved something: nothing flows while others have the processors, or before the
+/// Runs all programs, until each has moved something: nothing flows while others have the processors, or before the
 /// handshakes of TLS are done. So each run is longer than the last one.
 fn run(load: &str) {
     run_and_check(load, |_| ());

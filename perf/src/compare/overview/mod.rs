@@ -17,6 +17,9 @@ use crate::results::saved::{self, Load};
 /// The default baseline.
 const PLAIN_TCP: &str = "tcp-tokio";
 
+/// Beside the default baseline, this one has its own block, with a few of the loads.
+pub const TUNED_TCP: &str = "tcp-tuned";
+
 /// The points of the sweep that the overview measures.
 const FOLLOWERS: [usize; 3] = [3, 15, MANY];
 
@@ -94,6 +97,19 @@ fn questions(paced_by: &str) -> [(String, Vec<Question>); 6] {
         ("Messages of 64 bytes".to_owned(), messages),
         ("Bulk replication: appends of 16 KiB to 16 followers".to_owned(), bulk),
     ]
+}
+
+fn tuned_questions() -> Vec<Question> {
+    let rate =
+        |count| (format!("proposals/s, {count} followers"), sweep::load(count, SATURATING_RATE), PROPOSALS);
+    let latency = (format!("p50, {MANY} followers, busy"), sweep::load(MANY, BUSY), P50);
+    vec![rate(FOLLOWERS[0]), rate(MANY), latency]
+}
+
+/// True for a load that [`TUNED_TCP`] runs beside another baseline.
+#[must_use]
+pub fn is_for_tuned(load: &str) -> bool {
+    tuned_questions().iter().any(|(_, tuned, _)| tuned == load)
 }
 
 /// The loads for raftring and its baselines, in the order of the rows. Only `--details` has those in which the programs
@@ -181,7 +197,9 @@ impl<'a> Summary<'a> {
         let loads: Vec<String> = loads(true).collect();
         let is_rival = |run: &&Report| run.program() != OWN_NAME && !PLAIN_BASELINES.contains(&run.program());
         let rivals = reports.iter().filter(is_rival).filter(|run| loads.contains(&run.load()));
-        let summary = Self::new(reports, &rivals.map(Report::program).collect::<Vec<_>>());
+        let mut rivals = Vec::from_iter(rivals.map(Report::program));
+        rivals.sort_by_key(|name| *name == TUNED_TCP);
+        let summary = Self::new(reports, &rivals);
         let has_rate = |count| !summary.runs(&sweep::load(count, SATURATING_RATE), OWN_NAME).is_empty();
         FOLLOWERS.into_iter().any(has_rate).then_some(summary)
     }
@@ -204,9 +222,27 @@ impl<'a> Summary<'a> {
             if !floors.is_empty() {
                 title += &format!(" (the floor, bare sockets without encoding: {})", floors.join(", "));
             }
-            Block { title, rows: questions.into_iter().filter_map(|question| self.row(question)).collect() }
+            Block {
+                title,
+                rows: questions
+                    .into_iter()
+                    .filter_map(|question| self.row(question, &self.programs))
+                    .collect(),
+            }
         });
-        blocks.filter(|block| !block.rows.is_empty()).collect()
+        blocks.chain(self.tuned_block()).filter(|block| !block.rows.is_empty()).collect()
+    }
+
+    fn tuned_block(&self) -> Option<Block> {
+        let has_runs = tuned_questions().iter().any(|(_, load, _)| !self.runs(load, TUNED_TCP).is_empty());
+        let rows =
+            tuned_questions().into_iter().filter_map(|question| self.row(question, &[OWN_NAME, TUNED_TCP]));
+        (has_runs && self.programs.get(1).is_some_and(|baseline| *baseline != TUNED_TCP)).then(|| Block {
+            title:
+                "Beside tuned TCP, in the baseline's column: fixed-width encoding, ordered writes and polling"
+                    .to_owned(),
+            rows: rows.collect(),
+        })
     }
 
     /// Lines that explain the rows.
@@ -247,8 +283,8 @@ impl<'a> Summary<'a> {
         self.loads.iter().find(|it| it.name == load).map_or(&[], |load| load.runs(program))
     }
 
-    fn row(&self, (mut label, load, figure): Question) -> Option<Row> {
-        let runs: Vec<_> = self.programs.iter().map(|program| self.runs(&load, program)).collect();
+    fn row(&self, (mut label, load, figure): Question, programs: &[&str]) -> Option<Row> {
+        let runs: Vec<_> = programs.iter().map(|program| self.runs(&load, program)).collect();
         let first = runs.iter().find(|runs| !runs.is_empty())?;
         let shows_utilisation = [IDLE, BUSY].iter().any(|rate| load.ends_with(rate));
         match saved::median(first, |r| Some(r.proposals?.rate)).map(plot::short) {

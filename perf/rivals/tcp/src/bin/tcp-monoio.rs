@@ -23,10 +23,18 @@ use monoio::utils::is_legacy;
 use monoio::{FusionDriver, FusionRuntime, IoUringDriver, LegacyDriver, RuntimeBuilder};
 use raftring::Driver;
 use raftring_perf::{drive, rival};
+use raftring_perf_tcp::codec::Codec;
 use raftring_perf_tcp::{End, Incoming, Outbox, READ_BYTES, Share, Tcp};
 
 fn main() -> ExitCode {
-    rival::main(&Tcp { name: "tcp-monoio", has_tls: false, has_io_uring: true, serve })
+    rival::main(&Tcp {
+        name: "tcp-monoio",
+        has_tls: false,
+        has_io_uring: true,
+        can_spin: false,
+        codec: Codec::Prost,
+        serve,
+    })
 }
 
 fn runtime(driver: Driver) -> Result<FusionRuntime<IoUringDriver, LegacyDriver>> {

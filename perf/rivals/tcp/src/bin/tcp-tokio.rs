@@ -3,6 +3,7 @@
 use std::process::ExitCode;
 
 use raftring_perf::rival;
+use raftring_perf_tcp::codec::Codec;
 use raftring_perf_tcp::{Tcp, on_tokio};
 
 fn main() -> ExitCode {
@@ -10,6 +11,8 @@ fn main() -> ExitCode {
         name: "tcp-tokio",
         has_tls: cfg!(feature = "rustls"),
         has_io_uring: false,
+        can_spin: false,
+        codec: Codec::Prost,
         serve: on_tokio::serve,
     })
 }

@@ -1,0 +1,106 @@
+//! Connections on tokio with all the tuning that we know, beside [`Codec::FixedWidth`](crate::codec::Codec::FixedWidth).
+//!
+//! - Below saturation the leader reads acks and proposals after every fifth write, and a follower writes its ack in the task that
+//!   has read the append. That order lowers the latency and costs rate, so a saturating load does without it.
+//! - Below saturation an idle thread also polls its sockets, for as long as raftring's may.
+
+use std::future::{pending, poll_fn};
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::{Duration, Instant};
+
+use anyhow::Result;
+use tokio::net::TcpStream;
+use tokio::runtime::Builder;
+use tokio::sync::{Mutex, Notify};
+use tokio::task::yield_now;
+
+use crate::on_tokio::{EVENT_INTERVAL, read_then, run_load, write_after};
+use crate::{End, Share};
+
+const WRITES_PER_POLL: u64 = 5;
+
+/// Keeps a runtime from sleeping for a while after each read.
+#[derive(Default)]
+struct Poller {
+    has_read: AtomicBool,
+    woken: Notify,
+}
+
+impl Poller {
+    fn note_read(&self) {
+        if !self.has_read.load(Relaxed) {
+            self.has_read.store(true, Relaxed);
+            self.woken.notify_one();
+        }
+    }
+
+    async fn run(self: Arc<Self>, time: Duration) {
+        loop {
+            self.woken.notified().await;
+            let mut until = Instant::now() + time;
+            while Instant::now() < until {
+                if self.has_read.swap(false, Relaxed) {
+                    until = Instant::now() + time;
+                }
+                // The runtime polls its sockets before it resumes this task.
+                yield_now().await;
+            }
+            self.has_read.store(false, Relaxed);
+        }
+    }
+}
+
+/// Serves what is on this core until every connection is closed.
+///
+/// # Errors
+/// If a connection fails, or receives what is no message.
+pub fn serve(share: Share) -> Result<()> {
+    Builder::new_current_thread().event_interval(EVENT_INTERVAL).enable_io().build()?.block_on(async {
+        let poller = Arc::<Poller>::default();
+        if let Some(time) = share.poll_time.filter(|_| !share.is_saturated) {
+            tokio::spawn(Arc::clone(&poller).run(time));
+        }
+        let writes = (!share.is_saturated).then(Arc::default);
+        let exchange = |end| tokio::spawn(exchange(end, Arc::clone(&poller), writes.clone()));
+        let connections = Vec::from_iter(share.ends.into_iter().map(exchange));
+        if let Some((load, leader)) = share.load {
+            run_load(load, &leader).await;
+        }
+        for connection in connections {
+            connection.await??;
+        }
+        Ok(())
+    })
+}
+
+/// `writes` counts the writes of this core, if they take turns.
+async fn exchange(end: End, poller: Arc<Poller>, writes: Option<Arc<Mutex<u64>>>) -> Result<()> {
+    end.socket.set_nonblocking(true)?;
+    let (reader, writer) = TcpStream::from_std(end.socket)?.into_split();
+    let mut reading = pin!(read_then(reader, end.incoming, || poller.note_read()));
+    let Some(writes) = writes else {
+        tokio::spawn(write_after(writer, end.outbox, || async {}));
+        return reading.await;
+    };
+    let take_turn = || async {
+        if end.is_leaders {
+            let mut count = writes.lock().await;
+            *count += 1;
+            if count.is_multiple_of(WRITES_PER_POLL) {
+                yield_now().await;
+            }
+        }
+    };
+    let mut writing = pin!(async {
+        write_after(writer, end.outbox, take_turn).await;
+        pending::<()>().await;
+    });
+    poll_fn(|cx| {
+        let result = reading.as_mut().poll(cx);
+        let _ = writing.as_mut().poll(cx);
+        result
+    })
+    .await
+}
