@@ -169,7 +169,9 @@ impl Peers {
         priority: Priority,
         bytes: impl Into<Bytes>,
     ) -> Result<(), SendError> {
-        let peer = self.transport.shared.peer(to.into()).ok_or(SendError::UnknownPeer)?;
+        let table = &self.transport.shared.peers;
+        let published = table.published();
+        let peer = table.find(&published, to.into()).ok_or(SendError::UnknownPeer)?;
         self.send_to(&peer, priority.into(), &mut bytes.into(), false)
     }
 
@@ -190,12 +192,17 @@ impl Peers {
         let bytes = bytes.into();
         spend_budget().await;
         loop {
-            let peer = self.transport.shared.peer(to).ok_or(SendError::UnknownPeer)?;
-            match self.send_to(&peer, priority.into(), &mut bytes.clone(), true) {
-                // If the wait fails, the next attempt returns the reason.
-                Err(SendError::Full) => _ = UntilUp::room(&peer, priority.into()).await,
-                result => return result,
-            }
+            let room = {
+                let table = &self.transport.shared.peers;
+                let published = table.published();
+                let peer = table.find(&published, to).ok_or(SendError::UnknownPeer)?;
+                match self.send_to(&peer, priority.into(), &mut bytes.clone(), true) {
+                    Err(SendError::Full) => UntilUp::room(&peer, priority.into()),
+                    result => return result,
+                }
+            };
+            // If the wait fails, the next attempt returns the reason.
+            let _ = room.await;
         }
     }
 

@@ -1,7 +1,8 @@
 //! The table of the raft groups that share a transport. An idle group needs nothing else.
 
-use std::sync::{Arc, RwLockReadGuard};
+use std::sync::{Arc, OnceLock, RwLockReadGuard};
 
+use arc_swap::ArcSwap;
 use rustc_hash::FxHashMap;
 use smallvec::SmallVec;
 
@@ -11,13 +12,29 @@ use crate::id::{GroupId, MemberId};
 use crate::proto::codec::{Implausible, is_forwarded, screen};
 use crate::raft::Raft;
 use crate::raftpb::Message;
-use crate::sync::RwLock;
+use crate::sync::{Mutex, RwLock};
 
 /// Limit on the open groups. Each takes about 250 bytes.
 pub(crate) const GROUPS_MAX: usize = 1 << 20;
 
+/// A change copies one part of the table, which at the limit has about a thousand groups.
+const PARTS: usize = 1 << 10;
+
+type Part = FxHashMap<GroupId, Arc<OpenGroup>>;
+
+/// Cores read the table without a lock.
 #[derive(Default)]
-pub(crate) struct Groups(RwLock<FxHashMap<GroupId, Arc<OpenGroup>>>);
+pub(crate) struct Groups {
+    /// They are made for the first group.
+    parts: OnceLock<Box<[ArcSwap<Part>]>>,
+    /// The number of open groups. Each change holds this lock.
+    count: Mutex<usize>,
+}
+
+/// The upper bits of this product spread any IDs, and differ from the hash within a part.
+const fn part_of(id: GroupId) -> usize {
+    (id.0.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> (u64::BITS - PARTS.ilog2())) as usize
+}
 
 pub(crate) struct OpenGroup {
     pub(crate) id: GroupId,
@@ -31,42 +48,52 @@ pub(crate) struct OpenGroup {
 type Homes = SmallVec<[(MemberId, MemberId); 2]>;
 
 impl Groups {
-    fn read(&self) -> RwLockReadGuard<'_, FxHashMap<GroupId, Arc<OpenGroup>>> {
-        self.0.read()
-    }
-
     pub(crate) fn get(&self, id: GroupId) -> Option<Arc<OpenGroup>> {
-        self.read().get(&id).cloned()
+        self.parts.get()?[part_of(id)].load().get(&id).cloned()
     }
 
     pub(crate) fn open(&self, group: &Arc<OpenGroup>) -> Result<(), GroupError> {
-        let mut groups = self.0.write();
+        let mut count = self.count.lock();
+        let parts = self.parts.get_or_init(|| {
+            let empty = Arc::default();
+            (0..PARTS).map(|_| ArcSwap::new(Arc::clone(&empty))).collect()
+        });
+        let part = &parts[part_of(group.id)];
+        let mut groups = Part::clone(&part.load());
         if groups.contains_key(&group.id) {
             return Err(GroupError::Open);
         }
-        if groups.len() >= GROUPS_MAX {
+        if *count >= GROUPS_MAX {
             return Err(GroupError::TooMany { max: GROUPS_MAX });
         }
         groups.insert(group.id, Arc::clone(group));
+        part.store(Arc::new(groups));
+        *count += 1;
         Ok(())
     }
 
     pub(crate) fn close(&self, id: GroupId) {
-        let mut groups = self.0.write();
+        let Some(parts) = self.parts.get() else { return };
+        let mut count = self.count.lock();
+        let part = &parts[part_of(id)];
+        let mut groups = Part::clone(&part.load());
         let closed = groups.remove(&id);
-        if groups.len() < groups.capacity() / 4 {
-            groups.shrink_to_fit();
-        }
-        drop(groups);
+        groups.shrink_to_fit();
+        part.store(Arc::new(groups));
+        *count -= usize::from(closed.is_some());
+        drop(count);
         // The application's `Raft` is dropped without the lock.
         drop(closed);
     }
 
     /// The groups with a replica on this member, each with the replica.
     pub(crate) fn with_replica_at(&self, member: MemberId) -> Vec<(Arc<OpenGroup>, MemberId)> {
-        let groups = self.read();
         let replica = |group: &OpenGroup| Some(group.homes().iter().find(|(_, home)| *home == member)?.0);
-        groups.values().filter_map(|group| Some((Arc::clone(group), replica(group)?))).collect()
+        let mut found = Vec::new();
+        for part in self.parts.get().into_iter().flatten() {
+            found.extend(part.load().values().filter_map(|group| Some((Arc::clone(group), replica(group)?))));
+        }
+        found
     }
 }
 

@@ -27,8 +27,13 @@ pub(crate) struct Doorbell {
     /// Cleared by the core, or by the thread that wakes it.
     is_asleep: AtomicBool,
     rung: AtomicU64,
-    suppressed: AtomicU64,
+    suppressed: OwnLine,
 }
+
+/// A counter whose increments leave the cache line of `is_asleep` alone.
+#[derive(Debug, Default)]
+#[repr(align(128))]
+struct OwnLine(AtomicU64);
 
 impl Doorbell {
     pub(crate) fn new() -> io::Result<Self> {
@@ -55,7 +60,7 @@ impl Doorbell {
             self.rung.fetch_add(1, Ordering::Relaxed);
             self.event.signal();
         } else {
-            self.suppressed.fetch_add(1, Ordering::Relaxed);
+            self.suppressed.0.fetch_add(1, Ordering::Relaxed);
         }
     }
 
@@ -66,7 +71,7 @@ impl Doorbell {
 
     /// How many calls woke a sleeping core, and how many found it awake.
     pub(crate) fn counters(&self) -> (u64, u64) {
-        (self.rung.load(Ordering::Relaxed), self.suppressed.load(Ordering::Relaxed))
+        (self.rung.load(Ordering::Relaxed), self.suppressed.0.load(Ordering::Relaxed))
     }
 }
 

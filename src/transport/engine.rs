@@ -42,7 +42,8 @@ impl Transport {
         priority: Priority,
         bytes: impl Into<Bytes>,
     ) -> Result<(), SendError> {
-        let peer = self.shared.peer(to.into()).ok_or(SendError::UnknownPeer)?;
+        let published = self.shared.peers.published();
+        let peer = self.shared.peers.find(&published, to.into()).ok_or(SendError::UnknownPeer)?;
         let message = (priority.into(), &mut bytes.into());
         send_result(SendCall::new(&self.shared).send_frame(&peer, message), &peer, priority.into())
     }

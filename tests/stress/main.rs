@@ -17,6 +17,7 @@ mod application;
 mod busy_branch;
 mod coverage;
 mod engines;
+mod fan_out;
 mod flow;
 mod history;
 mod losses;

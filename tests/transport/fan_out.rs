@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::channel;
 use std::task::Poll;
+use std::time::Duration;
 
 use raftring::raftpb::Message;
 use raftring::{Config, Cores, CoresConfig, Event, Sent, Transport};
@@ -16,7 +17,7 @@ use crate::common::{Member, NEVER, app, disable_timeouts, peer_stats};
 const FOLLOWERS: u64 = 15;
 const PROPOSALS: u64 = 200;
 
-/// The transport sorts the messages of this many proposals at once, and they fit one write to each follower.
+/// The transport groups the messages of this many proposals at once, and they fit one write to each follower.
 const FEW_PROPOSALS: u64 = 50;
 
 /// Sets its flag when it is dropped, also by a test that fails.
@@ -35,8 +36,13 @@ fn start(cores: &Cores) -> (Member, Vec<Member>) {
 }
 
 fn start_with(cores: &Cores, adjust: fn(&mut Config)) -> (Member, Vec<Member>) {
-    let member = |id| Member::start(id, cores, "127.0.0.1:0".parse().expect("an address"), adjust);
-    let (leader, followers) = (member(1), (2..2 + FOLLOWERS).map(member).collect::<Vec<_>>());
+    start_apart(cores, cores, adjust)
+}
+
+fn start_apart(of_leader: &Cores, of_followers: &Cores, adjust: fn(&mut Config)) -> (Member, Vec<Member>) {
+    let member = |id, cores| Member::start(id, cores, "127.0.0.1:0".parse().expect("an address"), adjust);
+    let leader = member(1, of_leader);
+    let followers = Vec::from_iter((2..2 + FOLLOWERS).map(|id| member(id, of_followers)));
     for follower in &followers {
         leader.transport().add_peer_on(0, follower.id, [follower.url()]).expect("a valid peer");
         follower.add(&leader);
@@ -196,4 +202,26 @@ fn the_messages_of_one_call_of_a_thread_share_one_write_for_each_follower() {
         drop(leave);
     });
     assert_eq!(writes, [1; FOLLOWERS as usize]);
+}
+
+#[test]
+fn a_thread_writes_to_four_followers_and_leaves_the_others_to_their_core() {
+    let [own, others] = [(); 2].map(|()| Cores::start(&CoresConfig::unpinned(1)).expect("cores start"));
+    let (leader, followers) = start_apart(&own, &others, disable_timeouts);
+    let (release, released) = channel::<()>();
+    let (is_blocked, blocked) = channel();
+    let block = move || async move {
+        is_blocked.send(()).expect("the test waits");
+        let _ = released.recv();
+    };
+    own.spawn(0, block).expect("a core");
+    blocked.recv().expect("the task runs");
+
+    // A new thread has no pace yet that would leave all writes to the core.
+    std::thread::scope(|scope| scope.spawn(|| leader.transport().send(appends(1))).join()).expect("no panic");
+    let (first, rest) = followers.split_at(4);
+    assert!(first.iter().all(|follower| follower.application.next(PATIENCE).is_some()));
+    assert!(rest.iter().all(|follower| follower.application.next(Duration::from_millis(10)).is_none()));
+    drop(release);
+    assert!(rest.iter().all(|follower| follower.application.next(PATIENCE).is_some()));
 }

@@ -18,7 +18,7 @@
 //! | | | if the thread has paused while appends waited, rule 6 is off for its next 16 to 8,192 batches | | 2.8 times in `push --host thread --window 256` |
 //! | 7 | a thread | its writes would take more than half of its time | by the core | a p50 of 0.76 in `load --host thread --followers 15 --rate 10k` |
 //! | 8 | a thread | it competes for its CPU, and its single messages [share writes](super::sharing) | by the core | 39 % in `engine --clients 64` |
-//! | 9 | a thread | any other batch | here | |
+//! | 9 | a thread | any other batch | here; in a fan-out by the cores after [`CALLERS_PEERS_MAX`] peers | 0.69 of the time to the last of 63 followers, with two cores |
 //!
 //! The core has two ways to write, between which [`Way::of`] chooses. A backlog that its own tasks feed also gets
 //! [direct writes](CATCH_UP_WRITES_MAX).
@@ -41,6 +41,9 @@ pub(crate) const PART_BYTES: usize = 512 << 10;
 /// After this many parts the remaining messages are left to the core, so that a run holds neither the thread
 /// nor the lock for long.
 const PARTS_MAX: usize = 8;
+
+/// A thread writes to at most this many peers of a fan-out itself. That takes about as long as waking a core.
+const CALLERS_PEERS_MAX: usize = 4;
 
 /// A thread that gathers batches writes them when this many bytes are encoded.
 const GATHERED_BYTES: usize = 32 << 10;
@@ -88,10 +91,32 @@ pub(crate) const ROUND_MAX: Duration = Duration::from_micros(500);
 pub(crate) enum Sender {
     /// A task on the peer's core. A batch that would overtake a waiting stream is not the first of its turn.
     OwnCore { is_first_of_turn: bool },
-    /// Any other thread, also another core. A thread that sends several messages at once has drained its own backlog already.
-    Thread { is_single_message: bool },
+    /// Any other thread, also another core.
+    Thread(Batch),
     /// An engine that reads its links itself. Only it knows whether more messages follow, so no rule has to guess.
     Engine { is_drained: bool },
+}
+
+/// What a thread sends in its call.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Batch {
+    OneMessage,
+    /// The thread has drained its own backlog already.
+    SeveralMessages,
+    /// So many peers have preceded this one that the peers' cores should share the remaining writes.
+    WideFanOut,
+}
+
+impl Batch {
+    /// `peers` counts the peers of other threads that the call has reached, with the present one.
+    #[inline]
+    pub(crate) const fn of(messages: usize, is_fan_out: bool, peers: usize) -> Self {
+        match (is_fan_out, messages) {
+            _ if peers > CALLERS_PEERS_MAX => Self::WideFanOut,
+            (false, 1) => Self::OneMessage,
+            _ => Self::SeveralMessages,
+        }
+    }
 }
 
 /// Who writes the messages that are encoded.
@@ -246,13 +271,13 @@ impl WritePolicy {
     /// preempted.
     pub(crate) fn who_writes(
         &mut self,
-        is_single_message: bool,
+        batch: Batch,
         bytes: usize,
         now: Instant,
         rate: &mut SendRate,
         count_preemptions: impl FnOnce() -> u64,
     ) -> Write {
-        let competes = is_single_message && rate.preemptions.are_frequent(count_preemptions);
+        let competes = batch == Batch::OneMessage && rate.preemptions.are_frequent(count_preemptions);
         let pause = self.last_batch.map_or(Duration::MAX, |last| now.saturating_duration_since(last));
         let joins_write = (1..bytes).contains(&self.waiting);
         self.count_batch(now);
@@ -265,6 +290,7 @@ impl WritePolicy {
             _ if is_half_buffer(bytes) => Write::Here,
             Pace::Continuous | Pace::Busy if Rule::BusyThreadLeavesToCore.holds() => Write::ByCore,
             Pace::Spare if competes && self.sharing.leaves_to_core(pause, joins_write) => Write::ByCore,
+            _ if batch == Batch::WideFanOut => Write::ByCore,
             _ => Write::Here,
         };
         self.waiting = if write == Write::Here { 0 } else { bytes };

@@ -6,17 +6,15 @@ use std::iter;
 
 use smallvec::SmallVec;
 
+use super::by_peer::{GROUPED_MAX, for_each_run};
 use super::run::Slot;
 use super::{SendCall, Sent};
 use crate::raftpb::Message;
 use crate::shared::spare::with_spare;
 use crate::shared::stream::RUN_MESSAGES_MAX;
 
-/// Messages that are sorted by peer at once, on the stack.
-const SORTED_MAX: usize = 1024;
-
 thread_local! {
-    /// Holds the owned messages of an interleaved batch during a call. It keeps room for at most [`SORTED_MAX`] messages.
+    /// Holds the owned messages of an interleaved batch during a call. It keeps room for at most [`GROUPED_MAX`] messages.
     static INTERLEAVED: Cell<Vec<Message>> = const { Cell::new(Vec::new()) };
 }
 
@@ -28,52 +26,27 @@ pub(crate) trait Item: Slot {
 
 impl Item for &Message {
     fn send_interleaved(call: &mut SendCall<'_>, first: Self, rest: impl Iterator<Item = Self>) {
-        call.send_sorted(iter::once(first).chain(rest));
+        call.send_grouped(iter::once(first).chain(rest));
     }
 }
 
 impl Item for Message {
-    /// Messages are too large to be sorted themselves, so they stay in a list while references to them are sorted.
+    /// Messages are too large to be moved again, so they stay in a list while references to them are grouped.
     fn send_interleaved(call: &mut SendCall<'_>, first: Self, mut rest: impl Iterator<Item = Self>) {
         with_spare(&INTERLEAVED, |part| {
             part.push(first);
             loop {
-                let room = SORTED_MAX - part.len();
+                let room = GROUPED_MAX - part.len();
                 part.extend(rest.by_ref().take(room));
-                call.send_sorted(part.iter_mut());
-                let is_last = part.len() < SORTED_MAX;
+                call.send_grouped(part.iter_mut());
+                let is_last = part.len() < GROUPED_MAX;
                 part.clear();
                 if is_last {
                     break;
                 }
             }
-            part.shrink_to(SORTED_MAX);
+            part.shrink_to(GROUPED_MAX);
         });
-    }
-}
-
-/// A reference to a message, with the keys by which it is sorted.
-struct Addressed<R> {
-    to: u64,
-    position: usize,
-    message: R,
-}
-
-impl<R: Slot> Addressed<R> {
-    fn new((position, message): (usize, R)) -> Self {
-        Self { to: message.borrow().to(), position, message }
-    }
-}
-
-impl<R: Slot> Borrow<Message> for Addressed<R> {
-    fn borrow(&self) -> &Message {
-        self.message.borrow()
-    }
-}
-
-impl<R: Slot> Slot for Addressed<R> {
-    fn take(&mut self) -> Message {
-        self.message.take()
     }
 }
 
@@ -118,7 +91,7 @@ impl SendCall<'_> {
             && first.to() != second.to()
             && rest.iter().any(|later| later.to() == first.to())
         {
-            self.send_sorted(batch.iter());
+            self.send_grouped(batch.iter());
             return self.sent;
         }
         while let Some(first) = batch.first() {
@@ -130,22 +103,10 @@ impl SendCall<'_> {
 
     /// Sends several proposals that each go to all peers. A run for each peer takes its lock once, and is one frame on a link.
     #[inline(never)]
-    fn send_sorted<R: Slot>(&mut self, batch: impl Iterator<Item = R>) {
+    fn send_grouped<R: Slot>(&mut self, batch: impl Iterator<Item = R>) {
         self.is_fan_out = true;
         let mut batch = batch.filter(is_addressed).fuse();
-        let mut part: SmallVec<[Addressed<R>; SORTED_MAX]> = SmallVec::new();
-        loop {
-            part.extend(batch.by_ref().take(SORTED_MAX).enumerate().map(Addressed::new));
-            if part.is_empty() {
-                return;
-            }
-            // The position keeps the order for each peer. A stable sort would allocate.
-            part.sort_unstable_by_key(|message| (message.to, message.position));
-            for run in part.chunk_by_mut(|one, next| one.to == next.to) {
-                self.send_run(run);
-            }
-            part.clear();
-        }
+        while for_each_run(&mut batch, |run| _ = self.send_run(run)) == GROUPED_MAX {}
     }
 }
 

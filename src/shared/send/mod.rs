@@ -1,4 +1,4 @@
-//! The one way of a message that is sent, on any thread. Each core is woken at most once for a call.
+//! The one way of a message that is sent, on any thread. Each core is woken at the end of a call, and once before in a wide fan-out.
 //!
 //! ```text
 //!   batch --> runs, one for each peer --> admission --> faults --> the stream's encoder or queue, or the pipeline
@@ -6,9 +6,11 @@
 //! ```
 
 mod batches;
+mod by_peer;
 mod run;
 
-use std::borrow::Borrow;
+use std::borrow::{Borrow, Cow};
+use std::mem;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -18,7 +20,7 @@ use crate::event::{DropReason, Event};
 use crate::id::MemberId;
 use crate::proto::codec::StreamKind;
 use crate::proto::frame::{Frame, FrameRef};
-use crate::proto::stream::policy::{GATHER_WAIT_MAX, Sender, Way};
+use crate::proto::stream::policy::{Batch, GATHER_WAIT_MAX, Sender, Way};
 use crate::raftpb::{ClassCounts, Message, MessageClass, MessageType};
 use crate::runtime::clock;
 use crate::runtime::core::Core;
@@ -27,6 +29,7 @@ use crate::shared::admission::{Queue, check_form, queue};
 use crate::shared::drops::Told;
 use crate::shared::faults::MessagePath;
 use crate::shared::peer::PeerShared;
+use crate::shared::peer_table::Published;
 use crate::shared::stream::{Outgoing, Remaining, SendGuard};
 use crate::shared::transport::TransportShared;
 
@@ -72,6 +75,9 @@ pub(crate) struct SendCall<'a> {
     is_fan_out: bool,
     /// One bit for each core that was notified, so that it is woken once for the call.
     cores_to_wake: u64,
+    /// How many peers of other threads the call has reached, and the last of them.
+    foreign_peers: usize,
+    last_foreign: MemberId,
 }
 
 impl<'a> SendCall<'a> {
@@ -95,6 +101,8 @@ impl<'a> SendCall<'a> {
             last_drop: None,
             is_fan_out: false,
             cores_to_wake: 0,
+            foreign_peers: 0,
+            last_foreign: MemberId(0),
         }
     }
 
@@ -148,7 +156,8 @@ impl<'a> SendCall<'a> {
     ) -> Sent {
         self.is_fan_out = batches.len() > 1;
         for (to, frames) in batches {
-            let Some(peer) = self.peer(to) else {
+            let published = self.transport.peers.published();
+            let Some(peer) = self.peer(&published, to) else {
                 self.drop_unknown(to, frames.iter().collect());
                 continue;
             };
@@ -164,15 +173,17 @@ impl<'a> SendCall<'a> {
     }
 
     #[inline]
-    fn peer(&self, id: MemberId) -> Option<Arc<PeerShared>> {
-        self.transport.peer(id).or_else(|| self.transport.remotes.lock().used(id, clock::now()).cloned())
+    fn peer<'p>(&self, published: &'p Published, id: MemberId) -> Option<Cow<'p, Arc<PeerShared>>> {
+        let remote = || self.transport.remotes.lock().used(id, clock::now()).cloned().map(Cow::Owned);
+        self.transport.peers.find(published, id).or_else(remote)
     }
 
     /// Sends the messages at the front of `run` that go to one peer, and returns their number.
     fn send_run(&mut self, run: &mut (impl Run + ?Sized)) -> usize {
         let Some(first) = run.all().first() else { return 0 };
         let to = MemberId(first.borrow().to());
-        let Some(peer) = self.peer(to) else {
+        let published = self.transport.peers.published();
+        let Some(peer) = self.peer(&published, to) else {
             let count = count_to(run.all(), to);
             self.drop_unknown(to, run.all()[..count].iter().map(Borrow::<Message>::borrow).collect());
             return count;
@@ -303,11 +314,19 @@ impl<'a> SendCall<'a> {
         }
     }
 
+    #[inline]
+    fn batch(&self) -> Batch {
+        Batch::of(self.sent.accepted, self.is_fan_out, self.foreign_peers)
+    }
+
     fn finish_stream(&mut self, peer: &Arc<PeerShared>, kind: StreamKind, guard: &mut SendGuard<'_>) {
         let sender = match (self.engine, self.core_of(peer)) {
             (Some(engine), _) => engine,
             (None, Some(core)) => Sender::OwnCore { is_first_of_turn: core.begin_batch() },
-            (None, None) => Sender::Thread { is_single_message: self.sent.accepted == 1 && !self.is_fan_out },
+            (None, None) => {
+                self.foreign_peers += usize::from(mem::replace(&mut self.last_foreign, peer.id) != peer.id);
+                Sender::Thread(self.batch())
+            }
         };
         match guard.finish(sender) {
             Remaining::Nothing => {}
@@ -355,7 +374,13 @@ impl<'a> SendCall<'a> {
 
     fn wake_later(&mut self, to: &PeerShared) {
         match 1_u64.checked_shl(to.core.index as u32) {
-            Some(bit) => self.cores_to_wake |= bit,
+            Some(bit) => {
+                // The core begins to write while the caller encodes the rest.
+                if self.cores_to_wake & bit == 0 && self.batch() == Batch::WideFanOut {
+                    to.core.doorbell.ring();
+                }
+                self.cores_to_wake |= bit;
+            }
             None => to.core.doorbell.ring(),
         }
     }
