@@ -68,11 +68,11 @@ fn main() -> Result<(), Box<dyn Error>> {
     let (leader, leaders_url) = start(LEADER, &leaders_cores, &arrived)?;
 
     // The leader chooses the core of each follower, so that it knows which task sends to it.
-    let mut shares = [const { Vec::new() }; LEADER_CORES];
+    let mut shares = vec![Vec::new(); leaders_cores.count()];
     let mut members = vec![leader.clone()];
     for (number, id) in (LEADER + 1..).take(FOLLOWERS).enumerate() {
         let (follower, url) = start(id, &followers_cores, &arrived)?;
-        let core = number % LEADER_CORES;
+        let core = number % shares.len();
         leader.add_peer_on(core, id, [url])?;
         follower.add_peer(LEADER, [&leaders_url])?;
         leader.until_linked(id, StreamKind::Msgapp).wait(PATIENCE)?;
@@ -110,11 +110,14 @@ fn main() -> Result<(), Box<dyn Error>> {
     for _ in 0..PROPOSALS * FOLLOWERS as u64 {
         arrivals.recv_timeout(PATIENCE)?;
     }
-    println!("{LEADER_CORES} cores have sent {PROPOSALS} proposals to each of {FOLLOWERS} followers");
+    println!(
+        "{} cores have sent {PROPOSALS} proposals to each of {FOLLOWERS} followers",
+        leaders_cores.count()
+    );
 
     drop(queues);
     for member in members {
-        member.stop().wait(PATIENCE);
+        assert!(member.stop().wait(PATIENCE));
     }
     Ok(())
 }

@@ -20,6 +20,7 @@ use raftring::{
 use raftring_perf::affinity;
 use raftring_perf::floor::link::{Wait, connect};
 use raftring_perf::inbox::Inbox;
+use raftring_perf_tcp::codec::Codec;
 use raftring_perf_tcp::{End, Incoming, Outbox, Share, on_tokio};
 
 use crate::member::{LEADER, Member};
@@ -175,7 +176,9 @@ fn start_queues(cpus: &[usize], members: &[Arc<Member>]) -> Result<Transports> {
 
 fn end(socket: TcpStream, member: &Arc<Member>, outbox: Arc<Outbox>) -> End {
     let receiver = Arc::clone(member);
-    let incoming = Incoming::new(move |messages| receiver.receive(messages.iter_mut().map(std::mem::take)));
+    let incoming = Incoming::new(Codec::Prost, move |messages| {
+        receiver.receive(messages.iter_mut().map(std::mem::take))
+    });
     End { socket, is_leaders: member.id() == LEADER, outbox, incoming }
 }
 

@@ -18,6 +18,8 @@ use rand::{Rng, SeedableRng};
 
 const LEADER: u64 = 1_000;
 const FOLLOWERS: usize = 36;
+
+/// A machine with fewer CPUs gets one core for each.
 const CORES: usize = 3;
 
 /// Each core is a sender, and the others are threads. A sender's number is the term of its appends.
@@ -144,8 +146,8 @@ fn run(duration: Duration) {
                 send_round(&leader, sender as u64 + 1, first, proposals);
                 done.send(()).expect("the test waits");
             };
-            if sender < CORES {
-                own.spawn(sender, || async { send() }).expect("a core");
+            if sender < own.count() {
+                own.spawn(sender, move || async move { send() }).expect("a core");
             } else {
                 thread::spawn(send);
             }
@@ -153,7 +155,8 @@ fn run(duration: Duration) {
         for _ in 0..changes {
             let follower = &followers[random.random_range(0..FOLLOWERS)];
             if random.random_bool(0.5) {
-                let moved = leader.move_peer(follower.id(), random.random_range(0..CORES)).expect("a core");
+                let moved =
+                    leader.move_peer(follower.id(), random.random_range(0..own.count())).expect("a core");
                 assert!(moved.wait(PATIENCE));
             } else {
                 assert!(leader.remove_peer(follower.id()).wait(PATIENCE));

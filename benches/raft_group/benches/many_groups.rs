@@ -25,6 +25,7 @@ use raftring::{Config, Cores, CoresConfig, Group, GroupId, Listen, MemberId, Ori
 use raftring_perf::results::origin::ALLOCATOR_NOTE;
 use raftring_perf::results::ratio::{RATIO_NOTE, ROUNDS_MIN, Ratio};
 use raftring_perf::results::spread::Spread;
+use raftring_perf_tcp::codec::Codec;
 use raftring_perf_tcp::{End, Incoming, Outbox as TcpOutbox, Share};
 
 const PROCESSES: u64 = 3;
@@ -469,7 +470,7 @@ fn connect(process: u64, address: &dyn Fn(u64) -> String, inboxes: &Inboxes) -> 
         let (outbox, inboxes) = (Arc::<TcpOutbox>::default(), Arc::clone(inboxes));
         connections.insert(other, (Vec::new(), Arc::clone(&outbox)));
         let origin = Origin { peer: MemberId(other), via: Via::Message, proposals: false };
-        let incoming = Incoming::new(move |messages: &mut [Message]| {
+        let incoming = Incoming::new(Codec::Prost, move |messages: &mut [Message]| {
             for message in messages {
                 let group = message.vote.take().unwrap_or(0);
                 inboxes[&group].process(origin, &mut vec![std::mem::take(message)]);

@@ -101,7 +101,7 @@ fn each_proposal_that_is_due_is_answered_or_counted_as_dropped() {
 
 #[test]
 fn a_flag_that_cannot_be_honoured_is_refused() {
-    let [(_, tokio), (_, monoio)] = PROGRAMS;
+    let [_, (_, tokio), (_, monoio)] = PROGRAMS;
     for (path, flag, cure) in [
         (tokio, "--spin=50us", "give --spin never"),
         (monoio, "--spin=adaptive", "give --spin never"),

@@ -4,12 +4,15 @@ use std::process::ExitCode;
 
 use raftring_perf::rival;
 use raftring_perf_tcp::Tcp;
+use raftring_perf_tcp::codec::Codec;
 
 fn main() -> ExitCode {
     rival::main(&Tcp {
         name: "tonic",
         has_tls: false,
         has_io_uring: false,
+        can_spin: false,
+        codec: Codec::Prost,
         serve: raftring_perf_tonic::serve,
     })
 }
