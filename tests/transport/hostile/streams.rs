@@ -181,16 +181,16 @@ fn messages_to_a_member_that_left_are_reported_once() {
     let attacked = Attacked::start();
     let dead_endpoint = DeadEndpoint::refusing();
     attacked.add_attacker(&dead_endpoint.url());
-    let sent = attacked.one.transport().send((1..=100).map(|index| app(index, 1)));
+    // The peer's own core sends, because otherwise it could fail a connect meanwhile, which empties the whole queue.
+    let transport = attacked.one.transport().clone();
+    let core = transport.core_of(2).expect("a peer");
+    let (result, results) = std::sync::mpsc::channel();
+    let send = move || async move { _ = result.send(transport.send((1..=100).map(|index| app(index, 1)))) };
+    attacked.cores.spawn(core, send).expect("a core");
+    let sent = results.recv().expect("the task runs");
     assert_eq!(sent.accepted + sent.dropped, 100);
+    assert!((51..=52).contains(&sent.accepted), "no stream is up, and {} may be posted", sent.accepted);
     let events = || attacked.one.application.events.lock().expect("no panic");
-    let failed = events().iter().filter(|event| matches!(event, Event::PostFailed { .. })).count();
-    // Each post that fails meanwhile frees a place just before it is reported.
-    assert!(
-        (51..=52 + failed).contains(&sent.accepted),
-        "no stream is up: {} may be posted, of which {failed} failed",
-        sent.accepted
-    );
     let unknown = attacked.one.transport().send([Message { to: Some(99), ..app(1, 1) }]);
     assert_eq!(unknown.dropped, 1);
     wait_until("all are reported", || {
