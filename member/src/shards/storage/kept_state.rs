@@ -41,7 +41,7 @@ pub(crate) fn save<S: Sharded>(
     open: impl FnOnce(u16) -> io::Result<S>,
     config: &Config,
     reserve: u64,
-    saving: Arc<Saving>,
+    saving: &Arc<Saving>,
 ) -> Result<(), Failure> {
     let (mut applier, identity, snapshot) = replay(dir, |identity| {
         // The program of another cluster would spoil a state that has its own files.
@@ -59,7 +59,7 @@ pub(crate) fn save<S: Sharded>(
     }
     // A later file is the leader's snapshot, which the replica has not installed.
     snapshot_file::remove_where(dir, |index| index > snapshot.index)?;
-    Arc::get_mut(&mut applier.progress).expect("no node shares the progress").saving = saving;
+    Arc::get_mut(&mut applier.progress).expect("no node shares the progress").saving = Arc::clone(saving);
     let kept_replica = Some(identity);
     let request =
         CheckpointRequest { snapshot, file: WithFile::Always, may_copy: false, reserve, kept_replica };

@@ -66,7 +66,7 @@ impl World<'_> {
             let files = machine.app.state_files.get(&(shard, id.0));
             let open = |_| Ok(ShardList(files.map(|it| it.after_crash()).unwrap_or_default(), 0));
             let kept = machine.dir.child(&name);
-            let save = || kept_state::save(&kept, open, self.router(at).config(), u64::MAX, Arc::default());
+            let save = || kept_state::save(&kept, open, self.router(at).config(), u64::MAX, &Arc::default());
             let is_saved = || if kept.has(kept_backup::NAME)? { Ok(kept.sync()?) } else { save() };
             if replica_of(&name).is_none() && is_saved().is_ok() {
                 machine.dir.remove(&set_aside::unsaved_name(shard, id))?;

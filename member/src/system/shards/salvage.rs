@@ -5,7 +5,6 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use super::database::DATABASE;
 use super::states::{OpenStates, open_storage};
@@ -54,12 +53,11 @@ pub(super) fn save_kept_state<S: Sharded>(
     let replica = path.file_name().and_then(|name| set_aside::replica_in(name.to_str()?));
     let home = path.parent().zip(replica);
     let reserve = reserve(config.log_bytes, kept.volume_bytes()?);
-    let saving = Arc::clone(&control.saving);
     let files = kept.child(STATE);
     match open_states {
         _ if kept.has(kept_backup::NAME)? => kept_backup::read(kept).and_then(|_| Ok(kept.sync()?))?,
         OpenStates::Separate(new) => {
-            kept_state::save(kept, |shard| new(shard, files.path()), config, reserve, saving)?;
+            kept_state::save(kept, |shard| new(shard, files.path()), config, reserve, &control.saving)?;
         }
         OpenStates::Shared(_) => {
             let (data, (shard, id)) = home.filter(|(data, _)| data.join(DATABASE).is_dir()).ok_or_else(|| {
@@ -72,7 +70,7 @@ pub(super) fn save_kept_state<S: Sharded>(
             check_room(&data, 0, reserve)?;
             let (opening, states) = open_storage(&data, config, open_states)?;
             let open = |_| states.open(shard, opening.keys().get().of(shard, id), &files);
-            kept_state::save(kept, open, config, reserve, saving)?;
+            kept_state::save(kept, open, config, reserve, &control.saving)?;
         }
     }
     if let Some((data, (shard, id))) = home {
