@@ -6,6 +6,7 @@ use std::task::{Context, Poll};
 ///
 /// Outside of a task on tokio there is no budget.
 #[inline]
+#[cfg_attr(not(feature = "tokio"), allow(clippy::needless_pass_by_ref_mut, reason = "tokio needs it"))]
 pub(crate) fn cooperate<T>(cx: &mut Context<'_>, poll: impl FnOnce(&Context<'_>) -> Poll<T>) -> Poll<T> {
     #[cfg(feature = "tokio")]
     let unit = std::task::ready!(tokio::task::coop::poll_proceed(cx));
