@@ -62,7 +62,7 @@ fn flags_of_the_caller_replace_the_defaults() {
     assert_eq!(what(&compare("--rivals")), (Suite::Standard, 5, 4));
     assert_eq!(what(&compare("--rivals --suite full --rounds 3")), (Suite::Full, 3, 4));
     assert_eq!(what(&compare("quorum")), (Suite::Quorum, 5, 2));
-    assert_eq!(what(&compare("sweep")), (Suite::Sweep, 5, 2));
+    assert_eq!(what(&compare("sweep")), (Suite::Sweep, 5, 3));
     for line in
         ["--rival tonic", "--rivals --rival=tonic", "quorum --rival tonic", "compare --rival tonic -- load"]
     {

@@ -245,7 +245,7 @@ mod tests {
         print(&mut out, &reports, &["<a>"], "<a>").expect("it fits into memory");
         let table = String::from_utf8(out).expect("it is text");
         let row: Vec<&str> = table.lines().nth(3).expect("the first row").split_whitespace().collect();
-        assert_eq!(row.join(" "), "<a> 200 us* 9 ms* - - 1.50 ms -");
+        assert_eq!(row.join(" "), "<a> 200 us* 9 ms* - - 1.50 ms - - -");
         let svg = svg(&reports, &["<a>"], "<a>");
         assert!(svg.matches("<circle").count() == 3 && !svg.contains("<a>") && !svg.contains("NaN"), "{svg}");
     }
@@ -263,7 +263,7 @@ mod tests {
         print(&mut out, &reports, &["a", "b", "c"], "b").expect("it fits into memory");
         let table = String::from_utf8_lossy(&out).split_whitespace().collect::<Vec<_>>().join(" ");
         assert!(
-            table.contains("a / b 0.50 x - - - - - 0.25..0.50 a / c ~0.50 x - - - - - 0.50..1.25"),
+            table.contains("a / b 0.50 x - - - - - - - 0.25..0.50 a / c ~0.50 x - - - - - - - 0.50..1.25"),
             "{table}"
         );
     }
