@@ -108,6 +108,12 @@ impl Chain {
         debug_assert!(self.tail.end <= self.filling.len());
     }
 
+    /// The room in the block being filled.
+    #[cfg(feature = "io")]
+    pub(crate) fn unused(&self) -> &[u8] {
+        &self.filling[self.tail.end..]
+    }
+
     /// Appends a payload by reference.
     pub fn push_payload(&mut self, payload: Bytes) {
         if !payload.is_empty() {

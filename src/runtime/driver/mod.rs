@@ -13,7 +13,7 @@ pub use ring::KERNEL_MIN;
 pub(crate) use ring::{ENTRIES_MAX, ENTRIES_MIN, check, is_out_of_memory, until_released};
 pub(crate) use socket::{SLICES_MAX, Socket, SocketView};
 pub(crate) use stream::{Descriptor, Stream};
-pub(crate) use sys::{block_sigpipe, count_preemptions};
+pub(crate) use sys::{block_sigpipe, count_preemptions, prefetch};
 
 use crate::error::StartError;
 
