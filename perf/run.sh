@@ -1,8 +1,8 @@
 #!/bin/sh
 # Builds and runs raftring-perf.
 #
-#   perf/run.sh                        an overview on one screen, beside plain TCP (2 to 3 minutes after the build);
-#                                      `--details` adds two latencies and all tables
+#   perf/run.sh                        quorum latency and the highest rates on one screen, beside plain and tuned TCP (2 to 3
+#                                      minutes after the build); `--details` adds small servers, single messages and bulk
 #   perf/run.sh --lto ...              any of these with link-time optimisation
 #   perf/run.sh --quick                a short comparison, within three minutes after the build; too few rounds to rank
 #   perf/run.sh --rivals               compared with etcd's rafthttp in Go, gRPC with tonic, and plain TCP on tokio and
@@ -10,7 +10,10 @@
 #   perf/run.sh --rival tonic ...      only this transport, in any comparison: go-rafthttp, tcp-tokio, tcp-tuned,
 #                                      tcp-monoio or tonic
 #   perf/run.sh quorum                 quorum latency, beside plain TCP and tonic (4 minutes)
-#   perf/run.sh sweep                  quorum latency and the highest rate with 3 to 511 followers, as an SVG
+#   perf/run.sh sweep                  quorum latency and the highest rate with 3 to 511 followers, or `--followers 3,15,1k`
+#   perf/run.sh cores                  the highest rate with 1, 2, 4 and more cores for the leader, on all CPUs
+#   perf/run.sh follow --listen :7000-7127
+#                                      128 followers for a leader on another machine; see `--followers` in perf/README.md
 #   perf/run.sh --tls                  TLS compared with plain TCP, and with tokio-rustls: five rounds
 #   perf/run.sh --driver epoll         without io_uring; also after --quick, --rivals and single runs
 #   perf/run.sh --report page.html     another place for the page of plots; also after --quick and --rivals
@@ -250,6 +253,7 @@ if [ -z "$rivals" ]; then
     --quick) rivals=go-rafthttp ;;
     --rivals | figures | goals) rivals=go-rafthttp${IFS}tcp-tokio${IFS}tcp-monoio${IFS}tonic ;;
     quorum) rivals=tcp-tokio${IFS}tonic ;;
+    follow) rivals=tcp-tokio${IFS}tcp-tuned${IFS}tcp-monoio${IFS}tonic ;;
     sweep) rivals=tcp-tokio${IFS}tcp-tuned${IFS}tonic ;;
     --tls) rivals=tcp-tokio ;;
     -h | --help | -V | --version | [!-]*) ;;
@@ -279,16 +283,12 @@ case ${1-} in
     # shellcheck disable=SC2086
     exec "$program" compare $rival_flags "$@"
     ;;
-quorum | sweep)
-    suite=$1
+quorum | sweep | cores | goals | tls | --tls)
+    suite=${1#--}
     shift
+    [ "$suite" != cores ] || has --cores || set -- --cores all "$@"
     # shellcheck disable=SC2086
     exec "$program" compare $rival_flags --suite "$suite" "$@"
-    ;;
---tls)
-    shift
-    # shellcheck disable=SC2086
-    exec "$program" tls $rival_flags "$@"
     ;;
 figures)
     shift
@@ -298,12 +298,6 @@ figures)
     "$program" tls --rival "$programs/tcp-tokio"
     "$program" black-hole
     exec "$program" snapshot --dir /dev/shm
-    ;;
-goals | tls)
-    command=$1
-    shift
-    # shellcheck disable=SC2086
-    exec "$program" "$command" $rival_flags "$@"
     ;;
 push | rtt | load | engine | floor)
     if has --rival; then

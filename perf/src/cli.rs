@@ -9,10 +9,12 @@ use anyhow::{Result, ensure};
 use clap::{Args, Parser, Subcommand};
 use raftring::{CoresConfig, Driver, Spin};
 
-use crate::affinity::{self, default_cores};
+use crate::affinity::{self, Cpus};
 use crate::engine::EngineArgs;
 use crate::measure::floor::link::Wait;
-use crate::measure::plan::{Host, Mode, PROPOSALS_PER_CALL, Pace, Plan, Receive, Sending, WINDOW};
+pub use crate::measure::followers::Followers;
+use crate::measure::followers::{FOLLOWERS_MAX, Ports};
+use crate::measure::plan::{Host, Mode, PROPOSALS_PER_CALL, Pace, Plan, RATE_MAX, Receive, Sending, WINDOW};
 use crate::member::MemberArgs;
 use crate::member::spread::SpreadArgs;
 use crate::quantity::{count, duration, mebibytes, rate, size, size_in_memory};
@@ -45,7 +47,7 @@ pub enum Command {
     Load(ProposeArgs),
     /// Serves clients with three member processes, whose engine threads send one message at a time.
     Engine(EngineArgs),
-    /// Runs a follower in a separate process, for leaders with `--followers HOST:PORT`.
+    /// Runs followers in a separate process, for leaders with `--followers HOST:FIRST-LAST`.
     ///
     /// It serves one run after another, until `raftring-perf stop` or a signal stops it. It has no authentication:
     /// use it only in trusted networks.
@@ -69,10 +71,9 @@ pub enum Command {
     Report(ReportArgs),
     /// Compares two saved results and prints what differs beyond the noise.
     Diff(DiffArgs),
-    /// Compares raftring with its performance goals: one line per goal with its figure, that of the
-    /// other transport or of plain sockets, and the ratio.
+    /// The same as `compare --suite goals`.
     Goals(TurnsArgs),
-    /// Compares TLS with plain TCP, and with other transports over TLS.
+    /// The same as `compare --suite tls`.
     Tls(TurnsArgs),
     /// Measures durable writes and linearizable reads of raftring-member beside dragonboat and hashicorp/raft.
     Member(MemberArgs),
@@ -83,9 +84,9 @@ pub enum Command {
 /// The flags of every load. The programs of other transports take the same flags.
 #[derive(Args, Clone, Debug)]
 pub struct LoadArgs {
-    /// Number of followers, or the addresses of followers that `raftring-perf follow` runs:
-    /// HOST:PORT,HOST:PORT.
-    #[arg(long, default_value = "1", value_parser = followers)]
+    /// Number of followers, or several, as in 3,15,255. With addresses, such as node-2:7000 or node-2:7000-7127, the
+    /// followers are those of `raftring-perf follow` there: all of them, unless there is also a number.
+    #[arg(long, default_value = "1", value_parser = Followers::parse)]
     pub followers: Followers,
     /// Bytes of data in one entry.
     #[arg(long, default_value_t = 64, value_name = "BYTES", value_parser = size_in_memory)]
@@ -103,8 +104,8 @@ pub struct LoadArgs {
     #[arg(long, default_value = "adaptive", value_parser = spin)]
     pub spin: Spin,
     /// The CPUs to run on; the leader gets the first.
-    #[arg(long, default_value = default_cores(), value_delimiter = ',', value_parser = core)]
-    pub cores: Vec<usize>,
+    #[command(flatten)]
+    pub cores: Cpus,
     /// Where the application runs: on the transport's I/O threads or on a dedicated thread.
     #[arg(long, value_enum, ignore_case = true, default_value = "core")]
     pub host: Host,
@@ -125,24 +126,19 @@ pub struct LoadArgs {
     pub hgrm: Option<PathBuf>,
 }
 
-/// Where the followers are.
-#[derive(Clone, Debug, Eq, PartialEq)]
-pub enum Followers {
-    /// This many in this process.
-    Here(usize),
-    /// In other processes, at these addresses.
-    At(Vec<String>),
-}
+/// One value of a flag. clap would take a `Vec` for several.
+type CpuList = Vec<usize>;
 
 /// The flags of follow.
 #[derive(Args, Clone, Debug)]
 pub struct FollowArgs {
-    /// The address and port to listen on; `:7000` listens on all addresses.
+    /// The address and port to listen on, or a range of ports with one follower each. `:7000-7127` listens on all addresses.
     #[arg(long, value_name = "ADDRESS", value_parser = listen_address)]
-    pub listen: SocketAddr,
-    /// The CPUs to run on; by default the one on which the process starts.
-    #[arg(long, value_delimiter = ',', value_parser = core)]
-    pub cores: Option<Vec<usize>>,
+    pub listen: (SocketAddr, usize),
+    /// The CPUs to run on, such as 0,1 or 0-31. By default a range of ports has all, and a single port the one on which the
+    /// process starts.
+    #[arg(long, value_parser = affinity::parse)]
+    pub cores: Vec<CpuList>,
     /// How long an idle I/O thread polls before it sleeps: a time, never, or adaptive, the library's default.
     #[arg(long, default_value = "adaptive", value_parser = spin)]
     pub spin: Spin,
@@ -193,9 +189,13 @@ pub struct ProposeArgs {
     /// The load.
     #[command(flatten)]
     pub load: LoadArgs,
-    /// Proposals per second. Each goes to every follower. Several rates, as in 10k,50k,250k, find the knee.
-    #[arg(long, default_value = "10000", value_name = "R", value_delimiter = ',', value_parser = rate)]
+    /// Proposals per second. Each goes to every follower. Several rates, as in 10k,50k,250k, find the knee. `max` proposes
+    /// whenever the window has room.
+    #[arg(long, default_value = "10000", value_name = "R", value_delimiter = ',', value_parser = rate_or_max)]
     pub rate: Vec<u64>,
+    /// The most proposals that wait for a quorum. The default is 2,048, or fewer if those have over 16 MiB.
+    #[arg(long, value_name = "W", value_parser = count)]
+    pub window: Option<usize>,
     /// Proposals that are due at the same time.
     #[arg(long, default_value_t = 1, value_name = "B", value_parser = count)]
     pub burst: usize,
@@ -264,8 +264,8 @@ pub struct SnapshotArgs {
     #[arg(long, value_name = "DIR", default_value_os_t = std::env::temp_dir())]
     pub dir: PathBuf,
     /// The CPUs to run on; the sender gets the first, the receiver the last.
-    #[arg(long, default_value = default_cores(), value_delimiter = ',', value_parser = core)]
-    pub cores: Vec<usize>,
+    #[command(flatten)]
+    pub cores: Cpus,
     /// How long an idle I/O thread polls before it sleeps: a time, never, or adaptive, the library's default.
     #[arg(long, default_value = "adaptive", value_parser = spin)]
     pub spin: Spin,
@@ -293,8 +293,8 @@ pub struct BlackHoleArgs {
     #[arg(long, default_value = "7s", value_parser = duration)]
     pub duration: Duration,
     /// The CPUs to run on; the leader gets the first.
-    #[arg(long, default_value = default_cores(), value_delimiter = ',', value_parser = core)]
-    pub cores: Vec<usize>,
+    #[command(flatten)]
+    pub cores: Cpus,
 }
 
 /// The flags of all commands that compare programs in interleaved rounds.
@@ -307,8 +307,8 @@ pub struct TurnsArgs {
     #[arg(long, default_value_t = 5, value_parser = count)]
     pub rounds: usize,
     /// The CPUs to run on.
-    #[arg(long, default_value = default_cores(), value_delimiter = ',', value_parser = core)]
-    pub cores: Vec<usize>,
+    #[command(flatten)]
+    pub cores: Cpus,
     /// The directory for the JSON, .hgrm and .hlog files.
     #[arg(long, value_name = "DIR", default_value_os_t = results())]
     pub results: PathBuf,
@@ -323,6 +323,10 @@ pub struct CompareArgs {
     /// The set of loads.
     #[arg(long, value_enum, ignore_case = true, default_value = "standard", conflicts_with = "load")]
     pub suite: Suite,
+    /// The numbers of followers of the suites sweep, followers and cores, as in 3,15,255. With addresses, such as
+    /// node-2:7000-7127, every suite uses the followers of `raftring-perf follow` there.
+    #[arg(long, value_parser = Followers::parse, conflicts_with = "load")]
+    pub followers: Option<Followers>,
     /// The I/O driver of raftring and of tcp-monoio, in every load.
     #[arg(long, value_enum, ignore_case = true, default_value = "auto")]
     pub driver: DriverName,
@@ -333,7 +337,7 @@ pub struct CompareArgs {
     #[command(flatten)]
     pub files: Files,
     /// Print the table of each load before the overview, or before the table of several rates. The overview also
-    /// measures the latency with 3 followers, and that of bulk replication.
+    /// measures more numbers of followers, small servers, single messages and bulk replication.
     #[arg(long)]
     pub details: bool,
     /// A single load instead of a suite, after `--`: `-- push --entry-size 4096`.
@@ -344,7 +348,7 @@ pub struct CompareArgs {
 /// The set of loads of a comparison.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, clap::ValueEnum)]
 pub enum Suite {
-    /// Highest rates, latencies and bulk replication on one screen, in about two minutes.
+    /// Quorum latencies and highest rates on one screen, in about two minutes.
     Overview,
     /// The most important loads, briefly.
     Quick,
@@ -360,6 +364,12 @@ pub enum Suite {
     Quorum,
     /// Quorum latency and the highest sustained rate with 3 to 511 followers, plotted as `sweep.svg`.
     Sweep,
+    /// The highest sustained rate with 1, 2, 4 and more cores for the leader, and its speed-up.
+    Cores,
+    /// The performance goals, relative to etcd's rafthttp and to plain sockets.
+    Goals,
+    /// TLS beside plain TCP, and beside other transports over TLS.
+    Tls,
 }
 
 /// The flags of report.
@@ -426,12 +436,18 @@ impl DriverName {
 }
 
 impl LoadArgs {
+    /// The plan for each number of followers, checked.
+    pub fn plans(&self, mode: Mode) -> Result<Vec<Plan>> {
+        self.each().map(|load| load.plan(mode)).collect()
+    }
+
+    fn each(&self) -> impl Iterator<Item = Self> {
+        self.followers.each().into_iter().map(|followers| Self { followers, ..self.clone() })
+    }
+
     /// The plan of these flags, checked.
     pub fn plan(&self, mode: Mode) -> Result<Plan> {
-        let (followers, remote) = match &self.followers {
-            Followers::Here(count) => (*count, Vec::new()),
-            Followers::At(addresses) => (addresses.len(), addresses.clone()),
-        };
+        let (followers, remote) = self.followers.of_one_run()?;
         let plan = Plan {
             mode,
             host: self.host,
@@ -442,11 +458,12 @@ impl LoadArgs {
             entry_size: self.entry_size,
             entries_per_message: self.entries_per_message,
             window: 1,
+            proposal_window: None,
             pace: None,
             duration: self.duration,
             warmup: self.warmup,
             spin: self.spin,
-            cores: self.cores.clone(),
+            cores: self.cores.to_vec(),
             proposals_per_call: PROPOSALS_PER_CALL,
             leader_cores: 1,
             black_hole: false,
@@ -460,6 +477,11 @@ impl LoadArgs {
 }
 
 impl PushArgs {
+    /// The plan for each number of followers, checked.
+    pub fn plans(&self) -> Result<Vec<Plan>> {
+        self.load.each().map(|load| Self { load, ..self.clone() }.plan()).collect()
+    }
+
     /// The plan of these flags, checked.
     pub fn plan(&self) -> Result<Plan> {
         let plan = Plan {
@@ -475,9 +497,9 @@ impl PushArgs {
 }
 
 impl ProposeArgs {
-    /// The plan for each rate, checked.
+    /// The plan for each number of followers and each rate, checked.
     pub fn plans(&self) -> Result<Vec<Plan>> {
-        let plan = |&rate: &u64| {
+        let plan = |(push, &rate): (&Plan, &u64)| {
             // Without the schedule, which every plan of this mode needs, the other flags are those of a push.
             let pace = Some(Pace { rate, burst: self.burst });
             let CallArgs { send, receive } = self.calls;
@@ -489,11 +511,13 @@ impl ProposeArgs {
                 receive,
                 proposals_per_call,
                 leader_cores,
-                ..self.load.plan(Mode::Push)?
+                proposal_window: self.window,
+                ..push.clone()
             };
             plan.check().map(|()| plan)
         };
-        self.rate.iter().map(plan).collect()
+        let pushes = self.load.plans(Mode::Push)?;
+        pushes.iter().flat_map(|push| self.rate.iter().map(move |rate| (push, rate))).map(plan).collect()
     }
 }
 
@@ -502,7 +526,7 @@ impl FloorArgs {
     pub fn plan(&self) -> Result<Plan> {
         ensure!(!self.load.tls, "--tls does not apply to floor, which measures plain sockets: leave it out");
         ensure!(self.load.interval.is_none(), "floor records no intervals: leave --interval out");
-        let is_here = matches!(self.load.followers, Followers::Here(_));
+        let is_here = self.load.followers.processes.is_empty();
         ensure!(is_here, "floor measures within one process: give a number of --followers");
         let window = self.window.unwrap_or(usize::MAX);
         let plan = Plan { window, pace: self.pace.pace(), ..self.load.plan(Mode::Push)? };
@@ -531,11 +555,12 @@ impl BlackHoleArgs {
             entry_size: self.entry_size,
             entries_per_message: 1,
             window: 1,
+            proposal_window: None,
             pace: Some(Pace { rate: self.rate, burst: 1 }),
             duration: self.duration,
             warmup: Duration::from_secs(1),
             spin: CoresConfig::default().spin,
-            cores: self.cores.clone(),
+            cores: self.cores.to_vec(),
             proposals_per_call: PROPOSALS_PER_CALL,
             leader_cores: 1,
             black_hole: false,
@@ -549,6 +574,21 @@ impl BlackHoleArgs {
 }
 
 impl TurnsArgs {
+    /// The comparison of these programs in a suite.
+    #[must_use]
+    pub fn of_suite(self, suite: Suite) -> CompareArgs {
+        CompareArgs {
+            turns: self,
+            suite,
+            followers: None,
+            driver: DriverName::Auto,
+            report: None,
+            files: Files { json: None, csv: None, prometheus: None },
+            details: false,
+            load: Vec::new(),
+        }
+    }
+
     /// The directory for the files of a round.
     #[must_use]
     pub fn folder(&self, round: usize) -> PathBuf {
@@ -579,30 +619,12 @@ fn results() -> PathBuf {
     env::var_os("RAFTRING_PERF_RESULTS").unwrap_or_else(|| "perf/results".into()).into()
 }
 
-/// Parses a number of followers or their addresses.
-fn followers(text: &str) -> Result<Followers, String> {
-    // A list may end with a comma.
-    let parts: Vec<&str> = text.split(',').map(str::trim).filter(|part| !part.is_empty()).collect();
-    if let Ok(count) = count(&parts.join(",")) {
-        return Ok(Followers::Here(count));
+fn rate_or_max(text: &str) -> Result<u64, String> {
+    if text.trim().eq_ignore_ascii_case("max") {
+        Ok(RATE_MAX)
+    } else {
+        rate(text).map_err(|why| why + ", or max")
     }
-    let mut addresses: Vec<String> = Vec::new();
-    for address in if parts.is_empty() { vec![text] } else { parts } {
-        let port = address
-            .rsplit_once(':')
-            .filter(|(host, _)| !host.is_empty())
-            .map(|(_, port)| port.parse::<u16>());
-        if !matches!(port, Some(Ok(1..))) {
-            return Err(format!(
-                "{address:?} is neither a number nor the address of a follower: write 3, or 10.0.0.2:7000,10.0.0.3:7000"
-            ));
-        }
-        if addresses.iter().any(|other| other == address) {
-            return Err(format!("{address:?} is there twice: start a follower on a separate port for each"));
-        }
-        addresses.push(address.to_owned());
-    }
-    Ok(Followers::At(addresses))
 }
 
 /// Parses the time between two lines.
@@ -611,18 +633,21 @@ fn interval(text: &str) -> Result<Duration, String> {
     time.ok_or_else(|| format!("lines every {text} would disturb the run: give at least 10ms"))
 }
 
-/// Parses one core of a list.
-pub(crate) fn core(text: &str) -> Result<usize, String> {
-    text.trim().parse().map_err(|_| format!("{text:?} is no core: write a list such as 0,1"))
-}
-
-/// Parses `10.0.0.2:7000`, `[::1]:7000`, `localhost:7000` or `:7000`.
-fn listen_address(text: &str) -> Result<SocketAddr, String> {
-    let all = text.strip_prefix(':').map(|port| format!("[::]:{port}"));
-    let found = all.as_deref().unwrap_or(text).to_socket_addrs().ok().and_then(|mut found| found.next());
-    found.ok_or_else(|| {
-        format!("{text:?} is not an address of this machine: write one such as 10.0.0.2:7000 or :7000")
-    })
+/// Parses `10.0.0.2:7000`, `[::1]:7000`, `localhost:7000` or `:7000-7127` to the first address and the number of ports.
+fn listen_address(text: &str) -> Result<(SocketAddr, usize), String> {
+    let resolve = |Ports { host, first, count }| {
+        let host = if host.is_empty() { "[::]".to_owned() } else { host };
+        Some((format!("{host}:{first}").to_socket_addrs().ok()?.next()?, count))
+    };
+    match Ports::parse(text).and_then(resolve) {
+        Some((_, count)) if count > FOLLOWERS_MAX => {
+            Err(format!("{count} ports are too many: give at most {FOLLOWERS_MAX}"))
+        }
+        Some(found) => Ok(found),
+        None => Err(format!(
+            "{text:?} is not an address of this machine: write one such as 10.0.0.2:7000 or :7000-7127"
+        )),
+    }
 }
 
 /// Parses `adaptive`, `never`, or how long to spin. The unit of a plain number is a microsecond, as in the raft server.
@@ -674,15 +699,21 @@ mod tests {
     }
 
     #[test]
-    fn followers_are_here_or_elsewhere() {
-        assert_eq!([followers("16"), followers("16,")], [const { Ok(Followers::Here(16)) }; 2]);
-        let at = ["10.0.0.2:7000", "[::1]:7000", "node-3:7001"].map(str::to_owned).to_vec();
-        assert_eq!(followers("10.0.0.2:7000, [::1]:7000,,node-3:7001,"), Ok(Followers::At(at)));
-        for wrong in ["", "-1", "10.0.0.2", "host:", ":7000", "host:0", "host:70000", "a:1,a:1", ","] {
-            let error = followers(wrong).expect_err(wrong);
-            assert!(error.contains(":7000") || error.contains("twice"), "{error}");
-        }
-        assert_eq!(listen_address(":7000"), Ok(([0_u16; 8], 7000).into()));
+    fn load_has_a_plan_for_each_number_of_followers_and_each_rate() {
+        let line = "raftring-perf load --followers 3,1k --rate 1k,max --window 16k --cores 0-0";
+        let Command::Load(load) = Cli::parse_from(line.split(' ')).command else { panic!("well formed") };
+        let plans = load.plans().expect("they can be measured");
+        let found = plans.iter().map(|plan| (plan.followers, plan.is_saturated(), plan.uncommitted_max()));
+        assert_eq!(
+            Vec::from_iter(found),
+            [(3, false, 16_000), (3, true, 16_000), (1000, false, 16_000), (1000, true, 16_000)]
+        );
+    }
+
+    #[test]
+    fn a_follower_listens_on_a_port_or_a_range() {
+        assert_eq!(listen_address(":7000"), Ok((([0_u16; 8], 7000).into(), 1)));
+        assert_eq!(listen_address("127.0.0.1:7000-7127"), Ok((([127, 0, 0, 1], 7000).into(), 128)));
         assert!(listen_address("7000").expect_err("no address").contains("\"7000\""));
     }
 

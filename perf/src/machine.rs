@@ -4,6 +4,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 use std::{env, fs};
 
+use crate::affinity;
 use crate::measure::clock::{Clock, cpu_ns};
 use crate::results::origin::{Origin, disturbance};
 
@@ -47,11 +48,14 @@ impl Machine {
     pub fn origin(&self, driver: Option<&str>) -> Origin {
         let system = rustix::system::uname();
         let flags: Vec<_> = env::args_os().skip(1).map(|flag| flag.to_string_lossy().into_owned()).collect();
+        let (cpus_online, has_siblings) = affinity::describe(&self.cores);
         Origin {
             date: format!("{:.0}", jiff::Timestamp::now()),
             host: system.nodename().to_string_lossy().into_owned(),
             cpu: model().unwrap_or_else(|| system.machine().to_string_lossy().into_owned()),
             cpus: self.cores.len(),
+            cpus_online,
+            has_siblings,
             kernel: system.release().to_string_lossy().into_owned(),
             release: env!("CARGO_PKG_VERSION").to_owned(),
             commit: env::var("RAFTRING_PERF_COMMIT").ok().filter(|commit| !commit.is_empty()),
@@ -59,6 +63,7 @@ impl Machine {
             driver: driver.map(str::to_owned),
             flags: flags.join(" "),
             others_percent: self.others_percent(),
+            oversleep_us: 0.0,
         }
     }
 

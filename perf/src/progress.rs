@@ -4,6 +4,8 @@ use std::io::{IsTerminal, Write, stderr};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use crate::signals;
+
 /// Ten updates per second look smooth and cost next to nothing.
 const TICK: Duration = Duration::from_millis(100);
 
@@ -52,11 +54,12 @@ impl Progress {
         self.say("");
     }
 
-    /// Sleeps until `end` after `start`, and shows the progress of a run that takes `all`.
+    /// Sleeps until `end` after `start` or until a signal, and shows the progress of a run that takes `all`.
     pub fn until(&self, start: Instant, end: Duration, all: Duration, line: impl Fn(Duration) -> String) {
-        while let Some(left) = end.checked_sub(start.elapsed()).filter(|left| !left.is_zero()) {
-            // Without a terminal there is no need to wake up early.
-            thread::sleep(if self.is_shown { left.min(TICK) } else { left });
+        while let Some(left) = end.checked_sub(start.elapsed()).filter(|left| !left.is_zero())
+            && signals::check().is_ok()
+        {
+            thread::sleep(left.min(TICK));
             if self.is_shown {
                 let elapsed = start.elapsed();
                 self.say(&format!("{} {}", bar(elapsed.div_duration_f64(all)), line(elapsed)));

@@ -1,4 +1,4 @@
-//! Sizes, counts, rates and durations as they are typed: `4096`, `4KiB`, `16k`, `200k`, `1.5M`, `300ms`.
+//! Sizes, counts, rates and durations as they are typed and printed: `4096`, `4KiB`, `16k`, `200k`, `1.5M`, `300ms`.
 
 use std::num::NonZeroU64;
 use std::time::Duration;
@@ -67,6 +67,31 @@ pub fn duration(text: &str) -> Result<Duration, String> {
     let number: f64 = number.trim_end().parse().map_err(|_| wrong())?;
     // Negative and too large numbers are rejected here.
     Duration::try_from_secs_f64(number * scale).map_err(|_| wrong())
+}
+
+/// A number with three digits and a decimal prefix: `16.5 M`.
+#[must_use]
+pub fn short(value: f64) -> String {
+    let (scaled, prefix) = match value.abs() {
+        size if size >= 1e9 => (value / 1e9, " G"),
+        size if size >= 1e6 => (value / 1e6, " M"),
+        size if size >= 1e3 => (value / 1e3, " k"),
+        _ => (value, ""),
+    };
+    let digits = match scaled.abs() {
+        size if size >= 100.0 || size.fract() == 0.0 => 0,
+        size if size >= 10.0 => 1,
+        _ => 2,
+    };
+    format!("{scaled:.digits$}{prefix}")
+}
+
+/// A value as text: nanoseconds in the unit that fits if `is_time`, otherwise as [`short`] has it.
+#[must_use]
+pub fn show(value: f64, is_time: bool) -> String {
+    let units = [(1e9, "s"), (1e6, "ms"), (1e3, "us"), (1.0, "ns")];
+    let (scale, unit) = units.into_iter().find(|(scale, _)| value >= *scale).unwrap_or(units[3]);
+    if is_time && value > 0.0 { format!("{} {unit}", short(value / scale)) } else { short(value) }
 }
 
 fn decimal(unit: &str) -> Option<NonZeroU64> {

@@ -2,8 +2,8 @@
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock};
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{process, thread};
 
 use anyhow::{Context, Result, ensure};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
@@ -16,31 +16,41 @@ pub(crate) const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// The signal that [`deferring`] has caught, or zero.
 static CAUGHT: LazyLock<Arc<AtomicUsize>> = LazyLock::new(Arc::default);
 
+/// False once [`deferring`] handles the signals.
+static ENDS_AT_ONCE: LazyLock<Arc<AtomicBool>> = LazyLock::new(|| Arc::new(AtomicBool::new(true)));
+
 /// Makes SIGTERM, SIGINT and SIGHUP end process 1, for which the kernel discards signals without a handler. The exit
 /// status is 128 plus the signal, as a shell reports it for other processes.
 ///
 /// # Errors
 /// If a handler cannot be installed.
 pub fn end_process_1() -> Result<()> {
-    if std::process::id() == 1 {
+    if process::id() == 1 {
         for signal in [SIGTERM, SIGINT, SIGHUP] {
-            register_conditional_shutdown(signal, 128 + signal, Arc::new(AtomicBool::new(true)))
+            register_conditional_shutdown(signal, 128 + signal, Arc::clone(&ENDS_AT_ONCE))
                 .context("cannot handle signals")?;
         }
     }
     Ok(())
 }
 
-/// Runs the program's last `command`, and defers SIGINT and SIGTERM until it has returned, so that its destructors run.
-/// The command must call [`check`] while it waits.
-pub(crate) fn deferring(command: impl FnOnce() -> Result<()>) -> Result<()> {
-    for signal in [SIGINT, SIGTERM] {
+/// Runs the program's last `command`, and defers the signals until it has returned, so that it reports its results and its
+/// destructors run. The command must call [`check`] while it waits.
+///
+/// # Errors
+/// Those of the command, unless a signal ends the program.
+pub fn deferring(command: impl FnOnce() -> Result<()>) -> Result<()> {
+    // Other processes may have been told to ignore SIGHUP.
+    let hangup = (process::id() == 1).then_some(SIGHUP);
+    for signal in [SIGINT, SIGTERM].into_iter().chain(hangup) {
         register_usize(signal, Arc::clone(&CAUGHT), signal as usize).context("cannot handle signals")?;
     }
+    ENDS_AT_ONCE.store(false, Ordering::SeqCst);
     let outcome = command();
-    match CAUGHT.load(Ordering::Relaxed) {
+    match CAUGHT.load(Ordering::Relaxed) as i32 {
         0 => outcome,
-        signal => Ok(emulate_default_handler(signal as i32)?),
+        signal if process::id() == 1 => process::exit(128 + signal),
+        signal => Ok(emulate_default_handler(signal)?),
     }
 }
 

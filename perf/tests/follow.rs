@@ -3,8 +3,11 @@
 use std::io::{BufRead, BufReader};
 use std::net::{SocketAddr, TcpListener};
 use std::process::{Child, ChildStdout, Command, Output, Stdio};
+use std::time::Duration;
 
+use raftring_perf::report::Report;
 use raftring_perf::result_line::ResultLine;
+use rustix::process::{Pid, Signal, kill_process};
 use socket2::{Domain, Socket, Type};
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_raftring-perf");
@@ -78,9 +81,73 @@ fn followers_in_other_processes_serve_every_load_one_after_another() {
     for follower in &mut followers {
         assert!(follower.process.wait().expect("it ends").success());
     }
-    let output = lead("push", &addresses);
-    let errors = String::from_utf8_lossy(&output.stderr);
-    assert!(!output.status.success() && errors.contains("raftring-perf follow --listen :"), "{errors}");
+}
+
+/// Ports on an address of loopback that no other test uses.
+fn own_ports(test: u8, ports: &str) -> String {
+    let [_, _, high, low] = std::process::id().to_be_bytes();
+    format!("127.{test}.{high}.{}:{ports}", low.max(1))
+}
+
+/// Starts a long load, and returns when its first interval has ended.
+fn start_leader(followers: &str) -> Child {
+    let flags = "load --rate 1k --warmup 0 --interval 20ms --cores 0 --json - --duration".split(' ');
+    let mut command = Command::new(PROGRAM);
+    command.args(flags).args(["600s", "--followers", followers]);
+    let mut leader = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it starts");
+    let mut errors = BufReader::with_capacity(1, leader.stderr.as_mut().expect("it is piped")).lines();
+    assert!(errors.nth(1).is_some());
+    leader
+}
+
+fn interrupt(leader: Child) -> (Report, String) {
+    kill_process(Pid::from_child(&leader), Signal::INT).expect("it runs");
+    let output = leader.wait_with_output().expect("it ends");
+    let mut reports: Vec<Report> = serde_json::from_slice(&output.stdout).expect("it has saved its run");
+    (reports.remove(0), String::from_utf8_lossy(&output.stderr).into_owned())
+}
+
+#[test]
+fn a_leader_waits_for_a_range_of_followers_and_gets_their_cpu_time() {
+    let ports = own_ports(1, "7000-7004");
+    let mut command = Command::new(PROGRAM);
+    command.args("load --rate max --duration 100ms --warmup 0 --cores 0 --json - --followers".split(' '));
+    command.arg(format!("2,5,{ports}")).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut leader = command.spawn().expect("it starts");
+    let mut errors = BufReader::new(leader.stderr.take().expect("it is piped")).lines().map_while(Result::ok);
+    assert!(errors.any(|line| line.contains("raftring-perf follow --listen :7000-7001")));
+    let _followers = Follower::start(&ports);
+    let output = leader.wait_with_output().expect("it ends");
+    assert!(output.status.success(), "{:?}", Vec::from_iter(errors));
+    let reports: Vec<Report> = serde_json::from_slice(&output.stdout).expect("nothing but JSON");
+    assert_eq!(Vec::from_iter(reports.iter().map(|run| run.result.followers)), [2, 5]);
+    assert!(reports.iter().all(|run| run.result.remote_cpu_ns_per_msg > Some(0.0)));
+    assert_eq!(reports[1].answers.as_ref().expect("it is a load").addresses[4], own_ports(1, "7004"));
+
+    let errors = lead("push", &own_ports(1, "7002-7009")).stderr;
+    assert!(String::from_utf8_lossy(&errors).contains(&format!("it has only the ports {ports}")));
+}
+
+#[test]
+fn a_run_that_loses_a_follower_is_saved_and_names_it() {
+    let [living, mut dying] = ["127.0.0.1:0"; 2].map(Follower::start);
+    let leader = start_leader(&format!("{},{}", living.address, dying.address));
+    dying.process.kill().and_then(|()| dying.process.wait()).expect("it runs");
+    let (report, printed) = interrupt(leader);
+    let failure = report.failure.unwrap_or_default();
+    assert!(failure.contains(&dying.address) && !failure.contains(&living.address), "{failure}");
+    assert!(printed.contains(&failure) && report.result.samples > Some(0), "{printed}");
+}
+
+#[test]
+fn proposals_without_a_quorum_count_with_their_age() {
+    let mut follower = Follower::start("127.0.0.1:0");
+    let leader = start_leader(&follower.address);
+    follower.process.kill().and_then(|()| follower.process.wait()).expect("it runs");
+    std::thread::sleep(Duration::from_millis(100));
+    let (report, printed) = interrupt(leader);
+    assert!(report.result.unacked >= Some(99) && report.result.max_us > Some(99e3), "{printed}");
+    assert!(printed.contains("lower bounds"), "{printed}");
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, pipe};
-use std::os::unix::process::CommandExt;
+use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 
@@ -150,6 +150,32 @@ fn an_interrupted_comparison_leaves_results_for_a_report() {
 }
 
 #[test]
+fn an_interrupted_run_prints_and_saves_what_it_has_measured() {
+    let json = file("interrupted.json");
+    let flags = "load --rate 1k --warmup 0 --duration 600s --interval 50ms --json";
+    let mut run = Group::start(Command::new(PROGRAM).args(flags.split(' ')).arg(&json));
+    let mut lines = BufReader::new(run.0.stdout.take().expect("it is piped")).lines().map_while(Result::ok);
+    assert!(lines.nth(1).is_some(), "the first interval has ended");
+    run.signal(Signal::INT);
+    assert!(lines.last().is_some_and(|line| line.starts_with("RESULT ") && line.ends_with(" failed_runs=1")));
+    assert_eq!(run.0.wait().expect("it ends").signal(), Some(Signal::INT.as_raw()));
+    let report = saved::read(&json).expect("it is saved").remove(0);
+    assert!(report.elapsed_s < 600.0 && report.failure.is_some_and(|why| why.contains("interrupted")));
+}
+
+#[test]
+fn a_saturated_run_lasts_twenty_windows_and_drops_nothing() {
+    let flags = "load --rate max --window 50 --followers 1,3 --warmup 0 --duration 1us --json -";
+    let output = Command::new(PROGRAM).args(flags.split(' ')).output().expect("it starts");
+    let reports: Vec<Report> = serde_json::from_slice(&output.stdout).expect("nothing but JSON");
+    assert_eq!(reports.len(), 2);
+    for Report { result, elapsed_s, .. } in reports {
+        let acked = result.proposals.expect("it is a load").proposals_per_s * elapsed_s;
+        assert!((acked > 999.0 || elapsed_s >= 20.0) && result.dropped == 0, "{result}");
+    }
+}
+
+#[test]
 fn saved_results_have_their_rounds_and_say_that_a_run_failed() {
     let (directory, lines) = (file("failed"), file("failed.txt"));
     let mut compare = Command::new(PROGRAM);
@@ -173,16 +199,15 @@ fn saved_results_have_their_rounds_and_say_that_a_run_failed() {
 #[test]
 fn an_overview_names_each_cause_of_failed_runs_once_and_what_it_skips() {
     let directory = file("overview");
-    let line =
-        "ulimit -n 24 && exec \"$0\" compare --suite overview --rounds 1 --rival /bin/false --results \"$1\"";
+    let line = "ulimit -n 24 && exec \"$0\" compare --suite overview --details --rounds 1 --rival /bin/false --results \"$1\"";
     let output = Command::new("sh").args(["-c", line, PROGRAM]).arg(&directory).output().expect("it starts");
     let (printed, errors) = (String::from_utf8_lossy(&output.stdout), errors(&output));
     assert!(printed.contains("Skipped `rtt --followers 128`: raise ulimit -Hn"), "{printed}");
     assert!(!output.status.success() && directory.join("overview.html").exists(), "{errors}");
     let of_baseline: Vec<&str> = errors.lines().filter(|line| line.starts_with("false ")).collect();
     let expected = [
-        "false load --followers 3 --rate 100M, the first of 11 runs: exit status: 1",
-        "false load --followers 15 --rate 0.5cpu, the first of 3 runs: the cost of a proposal with false was not measured",
+        "false load --followers 3 --rate 200, the first of 13 runs: exit status: 1",
+        "false load --followers 3 --rate 0.5cpu, the first of 4 runs: the cost of a proposal with false was not measured",
     ];
     assert_eq!(of_baseline, expected);
     let of_engine = errors.lines().find(|line| line.starts_with("raftring engine "));

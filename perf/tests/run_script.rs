@@ -63,6 +63,9 @@ fn flags_of_the_caller_replace_the_defaults() {
     assert_eq!(what(&compare("--rivals --suite full --rounds 3")), (Suite::Full, 3, 4));
     assert_eq!(what(&compare("quorum")), (Suite::Quorum, 5, 2));
     assert_eq!(what(&compare("sweep")), (Suite::Sweep, 5, 3));
+    assert_eq!(what(&compare("cores")), (Suite::Cores, 5, 0));
+    assert_eq!(what(&compare("--tls")), (Suite::Tls, 5, 1));
+    assert!(matches!(run(&target, "follow --listen :7000-7127 --rival tcp-tuned"), cli::Command::Follow(_)));
     for line in
         ["--rival tonic", "--rivals --rival=tonic", "quorum --rival tonic", "compare --rival tonic -- load"]
     {

@@ -13,14 +13,14 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::suite::Case;
+use super::suite::{Case, SATURATING_RATE};
 use crate::cli::{DEFAULT_DURATION, DEFAULT_WARMUP, DriverName};
 use crate::engine::{BASELINES, Baseline};
 use crate::machine::Machine;
 use crate::quantity::duration;
 use crate::results::origin::Origin;
 use crate::results::report::{OWN_NAME, Report};
-use crate::results::result_line::ResultLine;
+use crate::results::result_line::{RATE_MAX, ResultLine};
 
 /// etcd's rafthttp: the name of its program, and in `RESULT impl=`.
 pub const RAFTHTTP: &str = "go-rafthttp";
@@ -111,6 +111,11 @@ impl Program {
     /// The arguments for `case`, in which each flag that is fixed in this program has its fixed value.
     fn arguments(&self, case: &Case) -> Vec<String> {
         let mut arguments = [&case.flags[..], &self.flags].concat();
+        // Another program may be a release before 0.9, which knows only the number.
+        if self.name != OWN_NAME && fixed_flags(&self.name).is_none() {
+            let rates = arguments.iter_mut().filter(|argument| *argument == SATURATING_RATE);
+            rates.for_each(|rate| *rate = RATE_MAX.to_string());
+        }
         for (flag, value) in fixed_flags(&self.name).unwrap_or_default() {
             for at in 1..arguments.len() {
                 if arguments[at - 1] == *flag {

@@ -20,7 +20,7 @@ type Figure = (&'static str, fn(&ResultLine) -> Option<f64>);
 
 const FIGURES: [Figure; 5] = [
     ("messages/s", |r| Some(r.msgs_per_s)),
-    ("cpu ns/msg", |r| Some(r.cpu_ns_per_msg)),
+    ("cpu ns/msg", |r| Some(r.all_cpu_ns_per_msg())),
     ("p50 us", |r| r.p50_us),
     ("p99 us", |r| r.p99_us),
     ("dropped", |r| Some(r.dropped as f64)),

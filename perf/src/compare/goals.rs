@@ -2,17 +2,15 @@
 
 use std::io::Write;
 
-use anyhow::{Result, anyhow, bail};
+use anyhow::Result;
 
-use super::child::{self, Program, RAFTHTTP};
-use super::repeat::Runs;
-use super::suite::Case;
+use super::child::RAFTHTTP;
+use super::table;
 use crate::cli::TurnsArgs;
-use crate::machine::Machine;
-use crate::output::Output;
-use crate::progress::Progress;
 use crate::results::origin::ALLOCATOR_NOTE;
+use crate::results::report::{OWN_NAME, Report};
 use crate::results::result_line::ResultLine;
+use crate::results::saved::{self, Load};
 use crate::results::spread::Spread;
 
 /// A compared figure: its name and unit, its scale, and its field.
@@ -21,7 +19,7 @@ struct Figure(&'static str, f64, fn(&ResultLine) -> Option<f64>);
 
 const MESSAGES: Figure = Figure("M messages/s", 1e6, |r| Some(r.msgs_per_s));
 const PAYLOAD: Figure = Figure("GB/s", 1e9, |r| Some(r.bytes_per_s));
-const PROCESSOR: Figure = Figure("ns of CPU", 1.0, |r| Some(r.cpu_ns_per_msg));
+const PROCESSOR: Figure = Figure("ns of CPU", 1.0, |r| Some(r.all_cpu_ns_per_msg()));
 const P50: Figure = Figure("us, p50", 1.0, |r| r.p50_us);
 const P99: Figure = Figure("us, p99", 1.0, |r| r.p99_us);
 
@@ -32,6 +30,8 @@ pub(super) enum Wanted {
     AtMost(f64),
 }
 use Wanted::{AtLeast, AtMost};
+
+const SOCKETS: &str = "plain sockets";
 
 /// The reference of a goal.
 #[derive(Clone, Copy)]
@@ -101,107 +101,48 @@ const GOALS: [Goal; 11] = [
     },
 ];
 
-const TIME: &str = "--duration 1500ms --warmup 500ms";
+/// The goals that these programs and CPUs can measure. Sockets that spin take two CPUs.
+fn measured(args: &TurnsArgs) -> impl Iterator<Item = &'static Goal> {
+    GOALS.iter().filter(|goal| match goal.reference {
+        Rival => !args.rivals.is_empty(),
+        Floor(flags, _) => args.cores.len() > 1 || !flags.contains("--wait spin"),
+    })
+}
 
-/// The results of a round: ours first, then those of each reference.
-type Results = Vec<ResultLine>;
+pub(super) fn loads(args: &TurnsArgs) -> Vec<String> {
+    measured(args).map(|goal| goal.load.to_owned()).collect()
+}
 
-/// Measures every goal in turns and prints a line for each figure. Fails if a run fails, but not if a goal is
-/// missed, because machines differ.
-///
-/// # Errors
-/// The first run that fails.
-pub fn run(args: &TurnsArgs, progress: &Progress) -> Result<()> {
-    args.check()?;
-    let mut turns = Turns {
-        args,
-        own: Program::this()?,
-        rivals: args.rivals.iter().map(|path| Program::rival(path)).collect(),
-        runs: Runs::default(),
+pub(super) fn floors(args: &TurnsArgs) -> Vec<String> {
+    let floor = |goal: &Goal| {
+        if let Floor(flags, _) = goal.reference { Some(format!("floor {flags}")) } else { None }
     };
-    let mut out = Output::standard();
-    if turns.rivals.is_empty() {
-        writeln!(out, "no --rival given: only goals relative to plain sockets are measured")?;
-    }
-    let has_one_core = args.cores.len() == 1;
-    if has_one_core {
-        writeln!(out, "one core: goals relative to sockets that spin, which takes two, are left out")?;
-    }
-    let is_measured = |goal: &&Goal| match goal.reference {
-        Rival => !turns.rivals.is_empty(),
-        Floor(flags, _) => !(has_one_core && flags.contains("--wait spin")),
-    };
-    let mut rows: Vec<(&Goal, Vec<Results>)> =
-        GOALS.iter().filter(is_measured).map(|goal| (goal, Vec::new())).collect();
-    let machine = Machine::watch(&args.cores);
-    for round in 0..args.rounds {
-        for (goal, rounds) in &mut rows {
-            progress.say(&format!("round {}/{}: {}", round + 1, args.rounds, goal.load));
-            rounds.push(turns.results(goal, round)?);
-        }
-    }
-    progress.clear();
-    print(&mut out, &rows)?;
-    let Runs { all, counted } = turns.runs;
-    writeln!(out, "\n{} of {all} runs were repeated because the host took CPU time away", all - counted)?;
-    write!(out, "{}", machine.summary())?;
-    for note in child::notes(turns.rivals.iter().map(|rival| rival.name.as_str())) {
-        writeln!(out, "{note}")?;
-    }
-    out.end()
+    measured(args).filter_map(floor).collect()
 }
 
-struct Turns<'a> {
-    args: &'a TurnsArgs,
-    own: Program,
-    rivals: Vec<Program>,
-    runs: Runs,
-}
-
-impl Turns<'_> {
-    /// One round, which starts with our run or with the references alternately.
-    fn results(&mut self, goal: &Goal, round: usize) -> Result<Results> {
-        let early = if round % 2 == 1 { Some(self.references(goal, round)?) } else { None };
-        let mut results = self.measure(self.own.clone(), goal.load, round)?;
-        results.truncate(1);
-        results.extend(early.map_or_else(|| self.references(goal, round), Ok)?);
-        Ok(results)
-    }
-
-    fn references(&mut self, goal: &Goal, round: usize) -> Result<Results> {
-        match goal.reference {
-            Floor(flags, mode) => {
-                let results = self.measure(self.own.clone(), &format!("floor {flags}"), round)?;
-                let of_mode = results.into_iter().find(|result| result.mode == mode);
-                Ok(vec![of_mode.ok_or_else(|| anyhow!("floor {flags} does not report {mode}"))?])
-            }
-            Rival => {
-                let rivals = self.rivals.clone().into_iter();
-                rivals.map(|rival| Ok(self.measure(rival, goal.load, round)?.swap_remove(0))).collect()
-            }
-        }
-    }
-
-    fn measure(&mut self, program: Program, load: &str, round: usize) -> Result<Vec<ResultLine>> {
-        let (case, folder) = (Case::new(load, TIME), self.args.folder(round));
-        let reports = self.runs.undisturbed(|| program.run(&case, &folder, &self.args.cores))?;
-        Ok(reports.into_iter().map(|report| report.result).collect())
-    }
-}
-
-fn print(out: &mut impl Write, rows: &[(&Goal, Vec<Results>)]) -> Result<()> {
+/// Prints a line for each figure and reference. A missed goal is no failure, because machines differ.
+pub(super) fn print(out: &mut impl Write, reports: &[Report]) -> Result<()> {
     writeln!(out, "\nMedians, and ratios within each round. {ALLOCATOR_NOTE}")?;
-    for (goal, rounds) in rows {
+    let loads = saved::by_load(reports);
+    let find = |name: &str| loads.iter().find(|load| load.name == name);
+    for goal in &GOALS {
+        let Some(load) = find(goal.load) else { continue };
         writeln!(out, "\n{}", goal.load)?;
-        let mut figures: Vec<_> =
-            goal.wanted.iter().map(|&(figure, wanted)| (figure, Some(wanted))).collect();
+        let references = match goal.reference {
+            Rival => Vec::from_iter(table::baselines(load).iter().map(|(name, runs)| (name.as_str(), runs))),
+            Floor(flags, mode) => {
+                let variants = find(&format!("floor {flags}")).into_iter().flat_map(|floor| &floor.programs);
+                variants.filter(|(name, _)| name.starts_with(mode)).map(|(_, runs)| (SOCKETS, runs)).collect()
+            }
+        };
+        let mut figures = Vec::from_iter(goal.wanted.iter().map(|&(figure, wanted)| (figure, Some(wanted))));
         if figures.iter().all(|(figure, _)| figure.0 != PROCESSOR.0) {
             figures.push((PROCESSOR, None));
         }
         for (figure, wanted) in figures {
-            for reference in 1..rounds.first().map_or(0, Vec::len) {
-                print_ratio(out, goal, rounds, figure, reference, wanted)?;
-            }
+            references
+                .iter()
+                .try_for_each(|(name, runs)| print_ratio(out, load, (name, runs), figure, wanted))?;
         }
     }
     Ok(())
@@ -210,28 +151,23 @@ fn print(out: &mut impl Write, rows: &[(&Goal, Vec<Results>)]) -> Result<()> {
 /// Prints one of our figures and that of one reference.
 fn print_ratio(
     out: &mut impl Write,
-    goal: &Goal,
-    rounds: &[Results],
+    load: &Load<'_>,
+    (name, theirs): (&str, &[&Report]),
     Figure(unit, scale, figure): Figure,
-    reference: usize,
     wanted: Option<Wanted>,
 ) -> Result<()> {
-    let each = |side: usize| rounds.iter().filter_map(move |results| Some(figure(&results[side])? / scale));
-    let ratios = each(0).zip(each(reference)).map(|(a, b)| a / b).collect();
-    let spreads = [each(0).collect(), each(reference).collect(), ratios].map(Spread::of);
-    let [Some(ours), Some(theirs), Some(ratio)] = spreads else { bail!("{}: no {unit}", goal.load) };
-    let name = match goal.reference {
-        Rival => &rounds[0][reference].implementation,
-        Floor(..) => "plain sockets",
+    let ours = load.runs(OWN_NAME);
+    let medians = saved::median(ours, figure).zip(saved::median(theirs, figure));
+    let Some(((ours, theirs), ratio)) = medians.zip(saved::ratio(ours, theirs, figure)) else {
+        return Ok(());
     };
-    let is_goal = name == RAFTHTTP || matches!(goal.reference, Floor(..));
-    let verdict = wanted.filter(|_| is_goal).map_or(String::new(), |wanted| wanted.judge(ratio));
-    writeln!(
+    let is_goal = [RAFTHTTP, SOCKETS].contains(&name);
+    let verdict = wanted.filter(|_| is_goal).map_or(String::new(), |wanted| wanted.judge(ratio.0));
+    let (ours, theirs, Spread { median, min, max, .. }) = (ours / scale, theirs / scale, ratio.0);
+    Ok(writeln!(
         out,
-        "  {unit:<13} {:>8.2}   {name:<13} {:>8.2}   ratio {:.2} [{:.2}..{:.2}]   {verdict}",
-        ours.median, theirs.median, ratio.median, ratio.min, ratio.max,
-    )?;
-    Ok(())
+        "  {unit:<13} {ours:>8.2}   {name:<13} {theirs:>8.2}   ratio {median:.2} [{min:.2}..{max:.2}]   {verdict}"
+    )?)
 }
 
 impl Wanted {
@@ -249,46 +185,18 @@ impl Wanted {
 
 #[cfg(test)]
 mod tests {
-    use clap::Parser;
-
     use super::*;
-    use crate::cli::{Cli, Command};
-    use crate::measure::plan::Mode;
-    use crate::results::result_line::tests::LINE;
-
-    #[test]
-    fn every_goal_names_loads_that_can_be_measured() {
-        for goal in &GOALS {
-            let loads = match goal.reference {
-                Rival => vec![goal.load.to_owned()],
-                Floor(flags, _) => vec![goal.load.to_owned(), format!("floor {flags}")],
-            };
-            for load in loads {
-                let case = Case::new(&load, TIME);
-                let line = ["raftring-perf"].into_iter().chain(case.flags.iter().map(String::as_str));
-                match Cli::try_parse_from(line).expect("valid").command {
-                    Command::Push(push) => drop(push.plan().expect("a plan that can be measured")),
-                    Command::Rtt(args) => drop(args.plan(Mode::Rtt).expect("a plan that can be measured")),
-                    Command::Floor(_) => {}
-                    other => panic!("{other:?} is no load"),
-                }
-            }
-        }
-    }
+    use crate::results::saved::tests::runs;
 
     #[test]
     fn a_goal_is_judged_by_the_median_of_the_ratios_of_each_round() {
-        let line = |messages: u32| -> ResultLine {
-            LINE.replace("=500000", &format!("={messages}")).parse().expect("a valid line")
-        };
-        let other = |messages| ResultLine { implementation: "tcp-tokio".to_owned(), ..line(messages) };
-        let rounds = vec![
-            vec![line(4_000_000), line(1_000_000), other(2_000_000)],
-            vec![line(10_000_000), line(400_000), other(2_000_000)],
-            vec![line(5_000_000), line(200_000), other(2_000_000)],
+        let reports = [
+            runs(OWN_NAME, GOALS[1].load, &[4_000_000, 10_000_000, 5_000_000]),
+            runs(RAFTHTTP, GOALS[1].load, &[1_000_000, 400_000, 200_000]),
+            runs("tcp-tokio", GOALS[1].load, &[2_000_000; 3]),
         ];
         let mut out = Vec::new();
-        print(&mut out, &[(&GOALS[1], rounds)]).expect("memory takes everything");
+        print(&mut out, &reports.concat()).expect("memory takes everything");
         let text = String::from_utf8(out).expect("it is text");
         assert!(
             text.contains("ratio 25.00 [4.00..25.00]   at least 10: reached, but not in every round"),

@@ -4,6 +4,7 @@
 //! process and in alternating order, and they are ranked by their [ratio](crate::results::ratio) within each round.
 
 pub mod child;
+mod cores;
 pub mod diff;
 pub mod goals;
 pub mod overview;
@@ -16,36 +17,46 @@ pub mod tls;
 
 use std::io::{IsTerminal, Write, stdout};
 use std::path::PathBuf;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 
 use crate::cli::{CompareArgs, Suite};
 use crate::engine::{BASELINES, PLAIN_BASELINES};
+use crate::measure::followers::Ports;
+use crate::measure::remote;
 use crate::output::Output;
 use crate::progress::Progress;
 use crate::results::report::{self, Report, RunName};
+use crate::results::spread::Spread;
 use crate::results::{rates, saved};
+use crate::signals;
 use child::Program;
 use overview::{Summary, screen};
 use repeat::Runs;
 use suite::Case;
 
-/// The page of an overview, in the folder of results.
-const OVERVIEW_PAGE: &str = "overview.html";
+/// A comparison waits so long for followers on other machines, which may still be building their programs.
+const FOLLOWERS_WAIT_MAX: Duration = Duration::from_secs(600);
 
-/// The plot of a sweep, in the same place.
+/// The plot of a sweep, in the directory of results.
 const SWEEP_PLOT: &str = "sweep.svg";
 
-/// Runs everything and prints the results; fails if any run failed.
+/// Runs everything and prints the results, also after a signal. It fails if any run failed.
 pub fn run(args: &CompareArgs, progress: &Progress) -> Result<()> {
+    signals::deferring(|| compare(args, progress))
+}
+
+fn compare(args: &CompareArgs, progress: &Progress) -> Result<()> {
     args.turns.check()?;
     let mut out = args.files.output(args.report.as_deref())?;
     let mut comparison = Comparison::new(args, progress)?;
-    if args.turns.rivals.is_empty() && !comparison.cases.iter().all(Case::is_engine) {
+    let has_own_ratios = matches!(args.suite, Suite::Cores | Suite::Goals | Suite::Tls);
+    if args.turns.rivals.is_empty() && !has_own_ratios && !comparison.cases.iter().all(Case::is_engine) {
         writeln!(out, "no --rival given: no ratios are printed")?;
     }
-    comparison.measure();
+    remote::wait_for(&comparison.processes(), FOLLOWERS_WAIT_MAX)?;
+    let measured = comparison.measure();
     progress.clear();
     // What cannot be saved is printed nevertheless.
     let saved = comparison.save().and_then(|()| comparison.publish());
@@ -54,9 +65,11 @@ pub fn run(args: &CompareArgs, progress: &Progress) -> Result<()> {
     out.end()?;
     let failures = comparison.failures;
     if failures.is_empty() {
-        return Ok(());
+        return measured;
     }
-    bail!("{}:\n{}", saved::invalid(failures.len()), by_cause(&failures))
+    let end =
+        measured.err().map_or(String::new(), |error| format!("\nthe comparison has ended early: {error:#}"));
+    bail!("{}:\n{}{end}", saved::invalid(failures.len()), by_cause(&failures))
 }
 
 /// A run that failed.
@@ -91,6 +104,8 @@ struct Comparison<'a> {
     floors: usize,
     reports: Vec<Report>,
     failures: Vec<Failure>,
+    /// The speed of the cipher in each round of the suite `tls`.
+    cipher: Vec<f64>,
 }
 
 /// One run of a comparison: the numbers of its round, case and program.
@@ -108,7 +123,11 @@ impl<'a> Comparison<'a> {
         }
         programs.extend(args.turns.rivals.iter().map(|path| Program::rival(path).with_driver(args.driver)));
         let floors = suite::floors(args);
-        let loads = suite::cases(args);
+        let loads = suite::cases(args)?;
+        ensure!(
+            args.suite != Suite::Cores || args.turns.rivals.is_empty(),
+            "only raftring has a leader with several cores: leave --rival out"
+        );
         for program in &programs {
             ensure!(
                 loads.iter().any(|case| program.has(case)),
@@ -134,36 +153,40 @@ impl<'a> Comparison<'a> {
             floors: floors.len(),
             reports: Vec::new(),
             failures: Vec::new(),
+            cipher: Vec::new(),
         })
     }
 
-    /// Each round of the loads starts with another program. The baselines follow the first round, and in an
-    /// overview, which has their figures beside the others, every second one.
+    /// Each round of the loads starts with another program. Bare sockets follow the first round, in an
+    /// overview every second one, and for goals each one.
     fn turns(&self) -> Vec<Turn> {
         let mut turns: Vec<Turn> = Vec::new();
         for round in 0..self.args.turns.rounds {
             for case in self.floors..self.cases.len() {
                 let has_case = |program: &usize| self.programs[*program].has(&self.cases[case]);
                 let mut players = Vec::from_iter((1..self.programs.len()).filter(has_case));
-                if self.args.load.is_empty() && sweep::is_cost_probe(&self.cases[case].name) {
+                let names = self.cases.iter().map(|case| case.name.as_str());
+                if self.args.load.is_empty() && suite::is_cost_probe(&self.cases[case].name, names) {
                     players.retain(|program| self.programs[*program].name == self.baseline());
-                }
-                let is_beside_baseline = self.is_overview() && self.baseline() != overview::TUNED_TCP;
-                if is_beside_baseline && !overview::is_for_tuned(&self.cases[case].name) {
-                    players.retain(|program| self.programs[*program].name != overview::TUNED_TCP);
                 }
                 let first = round % players.len();
                 players.rotate_left(first);
                 turns.extend(players.into_iter().map(|program| (round, case, program)));
             }
-            if round == 0 || self.is_overview() && round % 2 == 0 {
+            if round == 0 || self.is_overview() && round % 2 == 0 || self.args.suite == Suite::Goals {
                 turns.extend((0..self.floors).map(|case| (round, case, 0)));
             }
         }
         turns
     }
 
-    fn measure(&mut self) {
+    /// The processes of followers that the loads use.
+    fn processes(&self) -> Vec<Ports> {
+        self.cases.last().map(|case| case.followers().processes).unwrap_or_default()
+    }
+
+    /// Fails after a signal, or if followers are gone. The runs until then are kept.
+    fn measure(&mut self) -> Result<()> {
         let turns = self.turns();
         let (began, mut runs) = (Instant::now(), Runs::default());
         let mut lines_shown = 0;
@@ -173,7 +196,10 @@ impl<'a> Comparison<'a> {
             self.progress.step(done, turns.len(), began.elapsed(), &format!("{name}: {}", case.name));
             let (folder, cores) = (self.args.turns.folder(round), &self.args.turns.cores);
             let run = |case: Case| runs.undisturbed(|| self.programs[program].run(&case, &folder, cores));
-            match self.with_rate(case).and_then(run) {
+            let reports = self.with_rate(case).and_then(run);
+            signals::check()?;
+            let has_failed = reports.is_err();
+            match reports {
                 Ok(reports) => {
                     for report in reports {
                         // Results of the baseline are distinguished by mode and way of waiting.
@@ -203,10 +229,17 @@ impl<'a> Comparison<'a> {
             }
             // A comparison that is interrupted leaves what it has measured. An error is reported by the last save.
             let _ = self.save();
+            if has_failed {
+                remote::wait_for(&self.processes(), remote::LATE_MAX)?;
+            }
+            if self.args.suite == Suite::Tls && turns.get(done + 1).is_none_or(|next| next.0 != round) {
+                self.cipher.extend(tls::cipher_speed());
+            }
         }
         if lines_shown > 0 {
             self.progress.keep(&[String::new()]);
         }
+        Ok(())
     }
 
     /// Replaces a relative rate by a number, from the baseline's run of this round. The speed of a shared machine
@@ -227,14 +260,15 @@ impl<'a> Comparison<'a> {
                 share * highest
             }
             suite::Relative::Cpus(cpus) => {
-                let cost_ns = run.map(|run| run.result.cpu_ns_per_msg * run.result.followers as f64);
+                let cost_ns = run.map(|run| run.result.all_cpu_ns_per_msg() * run.result.followers as f64);
                 let cost_ns = cost_ns.filter(|cost| cost.is_normal());
                 cpus * 1e9
                     / cost_ns
                         .with_context(|| format!("the cost of a proposal with {baseline} was not measured"))?
             }
         };
-        Ok(case.at_rate(&format!("{:.0}", rate.ceil())))
+        let case = case.at_rate(&format!("{:.0}", rate.ceil()));
+        Ok(if self.is_overview() { case.with("--duration", &overview::duration_at(rate)) } else { case })
     }
 
     fn baseline(&self) -> &str {
@@ -260,8 +294,13 @@ impl<'a> Comparison<'a> {
     }
 
     fn page(&self) -> Option<PathBuf> {
-        let of_overview = || self.is_overview().then(|| self.args.turns.results.join(OVERVIEW_PAGE));
-        self.args.report.clone().or_else(of_overview)
+        let name = match self.args.suite {
+            Suite::Overview => Some("overview.html"),
+            Suite::Sweep => Some("sweep.html"),
+            Suite::Cores => Some("cores.html"),
+            _ => None,
+        };
+        self.args.report.clone().or_else(|| Some(self.args.turns.results.join(name?)))
     }
 
     fn save(&self) -> Result<()> {
@@ -279,9 +318,13 @@ impl<'a> Comparison<'a> {
 
     fn print(&self, out: &mut Output, is_saved: bool) -> Result<()> {
         let reports = &self.reports;
-        let has_rates = !self.args.load.is_empty() && self.cases.len() > 1;
-        let has_one_table = has_rates || self.args.suite == Suite::Quorum;
-        if !(self.is_overview() || has_one_table || self.args.suite == Suite::Sweep) || self.args.details {
+        let (suite, details) = (self.args.suite, self.args.details);
+        let has_rates =
+            self.args.load.first().is_some_and(|command| command == "load") && self.cases.len() > 1;
+        let has_one_table = has_rates || suite == Suite::Quorum;
+        let has_summary =
+            matches!(suite, Suite::Overview | Suite::Sweep | Suite::Cores | Suite::Goals | Suite::Tls);
+        if !(has_summary || has_one_table) || details {
             table::print(out, reports)?;
             writeln!(out)?;
         }
@@ -290,15 +333,20 @@ impl<'a> Comparison<'a> {
             writeln!(out)?;
         }
         screen::print_origin(out, reports)?;
-        if self.is_overview() {
-            screen::print(out, &self.summary())?;
+        if !self.is_overview() || details {
+            child::notes(reports.iter().map(Report::program))
+                .iter()
+                .try_for_each(|note| writeln!(out, "{note}"))?;
+        }
+        match suite {
+            Suite::Overview => screen::print(out, &self.summary())?,
+            Suite::Cores => cores::print(out, reports)?,
+            Suite::Goals => goals::print(out, reports)?,
+            Suite::Tls => tls::print(out, reports, Spread::of(self.cipher.clone()))?,
+            _ => {}
+        }
+        if self.is_overview() && details {
             overview::skipped().iter().try_for_each(|(_, why)| writeln!(out, "{why}"))?;
-            if !self.args.details {
-                writeln!(
-                    out,
-                    "--details adds the latency with 3 followers and in bulk, and prints every figure of each load."
-                )?;
-            }
         }
         if let Some(file) = self.sweep_plot() {
             sweep::print(out, reports, &self.names(), self.baseline())?;
@@ -309,9 +357,15 @@ impl<'a> Comparison<'a> {
         if has_one_table {
             rates::print_table(out, reports)?;
         }
+        if (has_summary || has_one_table) && !self.is_overview() {
+            rates::print_bounds(out, reports)?;
+        }
         if has_rates {
             let given = reports.iter().filter(|run| !suite::is_probe(&run.load(), &self.cases));
             rates::print_knees(out, &given.cloned().collect::<Vec<_>>())?;
+        }
+        if self.is_overview() && !details {
+            write!(out, "--details has more loads; ")?;
         }
         self.page().filter(|_| is_saved).map_or(Ok(()), |file| page::print_place(out, &file))
     }

@@ -1,7 +1,7 @@
 //! Repeats runs that were disturbed: by other programs, or by steal time, which the host of a virtual machine gave to others.
 //!
-//! A run is repeated if other programs took 10 % of the CPU time, or steal time was 4 % of its duration. In a run
-//! shorter than 0.5 s only steal time counts. The least disturbed of up to four attempts is kept, and no round is
+//! A run is repeated if other programs took 10 % of the CPU time, if steal time was 4 % of its duration, or if its pacer
+//! woke 5 ms late. In a run shorter than 0.5 s other programs do not count. The least disturbed of up to four attempts is kept, and no round is
 //! dropped.
 
 use std::fs;
@@ -9,7 +9,6 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 
-use crate::results::origin::OTHERS_PERCENT_MAX;
 use crate::results::report::Report;
 
 /// Runs with more steal time than this part of their duration are repeated: 2 % on each of two CPUs. It can slow a load
@@ -43,8 +42,10 @@ impl Runs {
             let (before, began) = (stolen(), Instant::now());
             let reports = run()?;
             let stolen = stolen().saturating_sub(before).as_secs_f64() / began.elapsed().as_secs_f64();
-            let others = reports.iter().filter_map(Report::others_percent).fold(0.0, f64::max);
-            anyhow::Ok(((stolen / STOLEN_PART_MAX).max(others / OTHERS_PERCENT_MAX), reports))
+            anyhow::Ok((
+                reports.iter().map(Report::disturbance).fold(stolen / STOLEN_PART_MAX, f64::max),
+                reports,
+            ))
         };
         let mut best = attempt()?;
         self.all += 1;

@@ -1,12 +1,15 @@
 //! The loads of a comparison.
 
-use super::{overview, sweep};
+use anyhow::{Result, ensure};
+
+use super::{cores, goals, overview, sweep, tls};
 use crate::cli::{CompareArgs, Suite};
 use crate::engine;
+use crate::measure::followers::{Followers, Ports};
 use crate::results::saved::short_name;
 
-/// More than any program sustains, so that `load` measures the highest rate that it does.
-pub const SATURATING_RATE: &str = "100M";
+/// With this, `load` measures the highest rate that a program sustains.
+pub const SATURATING_RATE: &str = "max";
 
 /// So few proposals that none shares a write with another, also with 127 followers.
 pub const SINGLE_RATE: &str = "200";
@@ -66,11 +69,35 @@ impl Case {
     /// The same load at another rate, under the same name.
     #[must_use]
     pub fn at_rate(&self, rate: &str) -> Self {
+        self.with("--rate", rate)
+    }
+
+    /// The same load with this value of a flag, under the same name.
+    #[must_use]
+    pub fn with(&self, flag: &str, value: &str) -> Self {
         let mut case = self.clone();
-        if let Some((at, flag, _)) = rate_of(&self.flags) {
-            case.flags[at] = format!("{flag}{rate}");
+        match value_of(&self.flags, flag) {
+            Some((at, before, _)) => case.flags[at] = format!("{before}{value}"),
+            None => case.flags.extend([flag, value].map(str::to_owned)),
         }
         case
+    }
+
+    /// The value of its `--followers`. The program itself refuses an invalid one.
+    #[must_use]
+    pub fn followers(&self) -> Followers {
+        let value = value_of(&self.flags, "--followers").map_or("1", |(.., value)| value);
+        Followers::parse(value).unwrap_or_default()
+    }
+
+    /// The same load with followers in these processes; `None` if it cannot have them, or needs more.
+    fn on(self, processes: &[Ports]) -> Option<Self> {
+        if processes.is_empty() {
+            return Some(self);
+        }
+        let followers = Followers { processes: processes.to_vec(), ..self.followers() };
+        let is_possible = !self.is_engine() && followers.of_one_run().is_ok();
+        is_possible.then(|| self.with("--followers", &followers.to_string()))
     }
 
     /// The `--cores` flag, unless the load has its own.
@@ -149,42 +176,86 @@ const QUORUM: [&str; 4] = [
 ];
 
 /// The loads for all programs.
-#[must_use]
-pub fn cases(args: &CompareArgs) -> Vec<Case> {
+///
+/// # Errors
+/// If the suite cannot have the followers that are given.
+pub fn cases(args: &CompareArgs) -> Result<Vec<Case>> {
     if !args.load.is_empty() {
-        return by_rate(&args.load).into_iter().map(|flags| Case { name: flags.join(" "), flags }).collect();
+        let each = by_followers(&args.load).into_iter().flat_map(|flags| by_rate(&flags));
+        return Ok(each.map(|flags| Case { name: flags.join(" "), flags }).collect());
     }
-    let time = time(args.suite);
-    if args.suite == Suite::Followers {
-        let load = |followers| format!("push --entry-size 64 --followers {followers}");
-        return FOLLOWERS.iter().map(|followers| Case::new(&load(followers), time)).collect();
-    }
-    if args.suite == Suite::Quorum {
-        return QUORUM.iter().map(|load| Case::new(load, time)).collect();
-    }
-    if args.suite == Suite::Sweep {
-        return sweep::loads().map(|load| Case::new(&load, time)).collect();
-    }
-    if args.suite == Suite::Overview {
-        let skipped = overview::skipped().map(|(load, _)| load);
-        let loads = overview::loads(args.details).filter(|load| Some(load.as_str()) != skipped);
-        return loads.map(|load| Case::new(&load, time)).collect();
-    }
-    if args.suite == Suite::Figures {
-        return FIGURES.iter().map(|load| Case::new(load, time)).collect();
-    }
-    let more: &[&str] = if args.suite == Suite::Full { &MORE } else { &[] };
+    let followers = args.followers.clone().unwrap_or_default();
+    ensure!(
+        followers.counts.is_empty() || matches!(args.suite, Suite::Sweep | Suite::Followers | Suite::Cores),
+        "this suite has its own numbers of followers: write perf/run.sh sweep --followers {followers}"
+    );
+    followers.each().iter().try_for_each(|one| one.of_one_run().map(drop))?;
+    let cases = loads(args, &followers).into_iter().map(|load| Case::new(&load, time(args.suite)));
+    let cases = Vec::from_iter(cases.filter_map(|case| case.on(&followers.processes)));
+    ensure!(!cases.is_empty(), "this suite needs more followers than {followers}: give a range of ports");
+    Ok(cases)
+}
+
+fn loads(args: &CompareArgs, followers: &Followers) -> Vec<String> {
+    let counts = |usual: &[usize]| match followers.remote() {
+        _ if !followers.counts.is_empty() => followers.counts.clone(),
+        0 => usual.to_vec(),
+        all => usual.iter().copied().filter(|count| *count < all).chain([all]).collect(),
+    };
     let last = args.turns.cores.last().copied().unwrap_or_default().to_string();
-    QUICK.iter().chain(more).map(|load| Case::new(&load.replace("LAST", &last), time)).collect()
+    let listed = |loads: &[&str]| loads.iter().map(|load| load.replace("LAST", &last)).collect();
+    match args.suite {
+        Suite::Quick | Suite::Standard => listed(&QUICK),
+        Suite::Full => listed(&[&QUICK[..], &MORE].concat()),
+        Suite::Figures => listed(&FIGURES),
+        Suite::Quorum => listed(&QUORUM),
+        Suite::Followers => counts(&FOLLOWERS)
+            .iter()
+            .map(|count| format!("push --entry-size 64 --followers {count}"))
+            .collect(),
+        Suite::Sweep => counts(&sweep::FOLLOWERS).into_iter().flat_map(sweep::loads).collect(),
+        Suite::Cores => {
+            let is_remote = followers.remote() > 0;
+            let counts = counts(if is_remote { &[] } else { &[cores::FOLLOWERS] });
+            counts
+                .into_iter()
+                .flat_map(|count| cores::loads(count, args.turns.cores.len(), is_remote))
+                .collect()
+        }
+        Suite::Overview => {
+            let skipped = overview::skipped().map(|(load, _)| load);
+            overview::loads(args.details).filter(|load| Some(load.as_str()) != skipped).collect()
+        }
+        Suite::Goals => goals::loads(&args.turns),
+        Suite::Tls => tls::loads(),
+    }
+}
+
+/// The flags for each number of `--followers A,B`, so that the programs take turns at each.
+fn by_followers(flags: &[String]) -> Vec<Vec<String>> {
+    let case = Case { name: String::new(), flags: flags.to_vec() };
+    match &case.followers().each()[..] {
+        [_] => vec![case.flags],
+        each => each.iter().map(|one| case.with("--followers", &one.to_string()).flags).collect(),
+    }
 }
 
 /// The flags for each rate of `load --rate A,B`, so that the programs take turns at each. Relative rates follow their probes.
 fn by_rate(flags: &[String]) -> Vec<Vec<String>> {
     let Some((at, name, rates)) = rate_of(flags) else { return vec![flags.to_vec()] };
-    let highest = rates.contains('%').then_some(SATURATING_RATE);
+    let is_given = rates.split(',').any(|rate| rate == SATURATING_RATE);
+    let highest = (rates.contains('%') && !is_given).then_some(SATURATING_RATE);
     let single = rates.contains(CPUS).then_some(SINGLE_RATE);
-    let rates = highest.into_iter().chain(single).chain(rates.split(','));
-    rates.map(|rate| [&flags[..at], &[format!("{name}{rate}")], &flags[at + 1..]].concat()).collect()
+    let mut rates = Vec::from_iter(highest.into_iter().chain(single).chain(rates.split(',')));
+    if rates.iter().any(|rate| rate.ends_with('%')) {
+        rates.sort_by_key(|rate| *rate != SATURATING_RATE);
+    }
+    rates.iter().map(|rate| [&flags[..at], &[format!("{name}{rate}")], &flags[at + 1..]].concat()).collect()
+}
+
+/// True for a load that only measures the cost of a proposal, for a rate such as `0.5cpu` of one of `others`.
+pub fn is_cost_probe<'a>(load: &str, mut others: impl Iterator<Item = &'a str>) -> bool {
+    others.any(|other| matches!(Case::new(other, "").relative_rate(), Some((Relative::Cpus(_), probe)) if probe == load))
 }
 
 /// True if a relative rate among `cases` refers to `load`.
@@ -193,32 +264,36 @@ pub fn is_probe(load: &str, cases: &[Case]) -> bool {
     cases.iter().filter_map(Case::relative_rate).any(|(_, probe)| probe == load)
 }
 
-/// The argument of a `load` that has its rate: its position, what precedes the rate in it, and the rate.
-fn rate_of(flags: &[String]) -> Option<(usize, &'static str, &str)> {
-    let value = flags.iter().enumerate().find_map(|(at, flag)| match flag.strip_prefix("--rate")? {
+/// The argument that has the value of a flag: its position, what precedes the value in it, and the value.
+fn value_of<'a>(flags: &'a [String], name: &str) -> Option<(usize, &'a str, &'a str)> {
+    flags.iter().enumerate().find_map(|(at, flag)| match flag.strip_prefix(name)? {
         "" => Some((at + 1, "", flags.get(at + 1)?.as_str())),
-        rest => Some((at, "--rate=", rest.strip_prefix('=')?)),
-    });
-    value.filter(|_| flags[0] == "load")
+        rest => rest.strip_prefix('=').map(|value| (at, &flag[..=name.len()], value)),
+    })
 }
 
-/// The baselines for these loads.
+fn rate_of(flags: &[String]) -> Option<(usize, &str, &str)> {
+    value_of(flags, "--rate").filter(|_| flags[0] == "load")
+}
+
+/// The runs of bare sockets beside these loads. They have no followers in other processes.
 #[must_use]
 pub fn floors(args: &CompareArgs) -> Vec<Case> {
-    let floor = |load: &str| Case::new(load, time(args.suite));
-    if !args.load.is_empty() || matches!(args.suite, Suite::Quorum | Suite::Sweep) {
-        return Vec::new();
-    }
-    if args.suite == Suite::Overview {
-        return vec![floor(&overview::floor(args.turns.cores.len()))];
-    }
-    vec![floor("floor --entry-size 64"), floor("floor --entry-size 4096")]
+    let is_remote = args.followers.as_ref().is_some_and(|followers| followers.remote() > 0);
+    let loads = match args.suite {
+        _ if is_remote || !args.load.is_empty() => Vec::new(),
+        Suite::Overview if args.details => vec![overview::floor(args.turns.cores.len())],
+        Suite::Overview | Suite::Quorum | Suite::Sweep | Suite::Cores | Suite::Tls => Vec::new(),
+        Suite::Goals => goals::floors(&args.turns),
+        _ => vec!["floor --entry-size 64".to_owned(), "floor --entry-size 4096".to_owned()],
+    };
+    loads.iter().map(|load| Case::new(load, time(args.suite))).collect()
 }
 
 fn time(suite: Suite) -> &'static str {
     match suite {
-        Suite::Quick | Suite::Followers => "--duration 1500ms --warmup 500ms",
-        Suite::Sweep => "--duration 1s --warmup 250ms",
+        Suite::Quick | Suite::Followers | Suite::Goals | Suite::Tls => "--duration 1500ms --warmup 500ms",
+        Suite::Sweep | Suite::Cores => "--duration 1s --warmup 250ms",
         Suite::Overview => "--duration 500ms --warmup 150ms",
         Suite::Figures => "--duration 500ms --warmup 250ms",
         Suite::Quorum => "--duration 2s --warmup 500ms",
@@ -253,7 +328,7 @@ mod tests {
         assert_eq!(loads("load --rate=1,2"), ["load --rate=1", "load --rate=2"]);
         assert_eq!(loads("load --rate 2cpu"), ["load --rate 200", "load --rate 2cpu"]);
         assert_eq!(loads("load --rate"), ["load --rate"]);
-        assert_eq!(loads("load --rate 1,5%"), ["load --rate 100M", "load --rate 1", "load --rate 5%"]);
+        assert_eq!(loads("load --rate 1,5%"), ["load --rate max", "load --rate 1", "load --rate 5%"]);
     }
 
     #[test]
@@ -261,7 +336,7 @@ mod tests {
         let case = Case::new("load --followers 5 --rate=5%", "--warmup 0");
         assert_eq!(
             case.relative_rate(),
-            Some((Relative::Share(0.05), "load --followers 5 --rate=100M".to_owned()))
+            Some((Relative::Share(0.05), "load --followers 5 --rate=max".to_owned()))
         );
         assert_eq!(case.at_rate("700").flags.join(" "), "load --followers 5 --rate=700 --warmup 0");
         assert_eq!(case.at_rate("700").relative_rate(), None);
@@ -274,37 +349,52 @@ mod tests {
         assert!(case.file_name().len() < 200, "{}", case.file_name());
     }
 
-    #[test]
-    fn every_case_is_a_valid_command() {
-        let line = ["raftring-perf", "compare", "--suite", "full", "--cores", "0"];
+    fn compare(flags: &str) -> CompareArgs {
+        let line = ["raftring-perf", "compare", "--cores", "0"].into_iter().chain(flags.split(' '));
         let Command::Compare(args) = Cli::parse_from(line).command else { panic!("it is a comparison") };
-        let mut names = Vec::new();
-        let overview = CompareArgs { suite: Suite::Overview, details: true, ..args.clone() };
-        for case in [cases(&args), floors(&args), cases(&overview), floors(&overview)].concat() {
-            let case = if case.relative_rate().is_some() { case.at_rate("1") } else { case };
-            let cores = case.cores(&args.turns.cores);
-            let flags = ["raftring-perf"].into_iter().chain(case.flags.iter().map(String::as_str));
-            let flags = flags.chain(cores.iter().map(String::as_str));
-            let command = Cli::try_parse_from(flags).expect("valid").command;
-            if let Command::Push(push) = command {
-                push.plan().expect("a plan that can be measured");
+        args
+    }
+
+    #[test]
+    fn every_case_of_every_suite_is_a_valid_command_with_its_own_file() {
+        for &suite in <Suite as clap::ValueEnum>::value_variants() {
+            for flags in ["--details --rival x", "--followers a:1-100,b:1-100"] {
+                let args = CompareArgs { suite, ..compare(flags) };
+                let all = [cases(&args).expect("it has some"), floors(&args)].concat();
+                for case in &all {
+                    let case = if case.relative_rate().is_some() { case.at_rate("1") } else { case.clone() };
+                    let line = [&["raftring-perf".to_owned()], &case.flags[..], &case.cores(&[0])].concat();
+                    match Cli::try_parse_from(line).expect("valid").command {
+                        Command::Push(push) => drop(push.plan().expect("it can be measured")),
+                        Command::Load(load) => drop(load.plans().expect("it can be measured")),
+                        _ => {}
+                    }
+                }
+                let names = std::collections::BTreeSet::from_iter(all.iter().map(Case::file_name));
+                assert_eq!(names.len(), all.len(), "{suite:?}");
             }
-            names.push(case.file_name());
         }
-        let of = |suite| cases(&CompareArgs { suite, ..args.clone() }).len();
-        assert_eq!((of(Suite::Followers), of(Suite::Figures)), (FOLLOWERS.len(), FIGURES.len()));
-        names.sort();
-        names.dedup();
-        assert_eq!(
-            names.len(),
-            QUICK.len() + MORE.len() + 2 + cases(&overview).len() + floors(&overview).len()
-        );
+    }
+
+    #[test]
+    fn a_sweep_takes_numbers_and_addresses_of_followers() {
+        let followers = |flags| {
+            let mut each =
+                Vec::from_iter(cases(&compare(flags))?.iter().map(|case| case.followers().to_string()));
+            each.dedup();
+            anyhow::Ok(each.join(" "))
+        };
+        assert_eq!(followers("--suite sweep --followers 5,1k").expect("valid"), "5 1000");
+        assert_eq!(followers("--suite sweep --followers a:1-9").expect("valid"), "3,a:1-9 7,a:1-9 9,a:1-9");
+        assert_eq!(followers("-- load --followers=2,4,a:1-9").expect("valid"), "2,a:1-9 4,a:1-9");
+        assert!(followers("--suite sweep --followers 10,a:1-9").is_err());
+        assert!(followers("--suite quorum --followers 5").is_err());
     }
 
     #[test]
     fn only_shares_have_a_probe() {
         let of = |load, case| is_probe(load, &[Case::new(case, "--warmup 0")]);
-        assert!(of("load --rate 100M", "load --rate 5%"));
-        assert!(!of("load --rate 5%", "load --rate 5%") && !of("load --rate 100M", "load --rate 100M"));
+        assert!(of("load --rate max", "load --rate 5%"));
+        assert!(!of("load --rate 5%", "load --rate 5%") && !of("load --rate max", "load --rate max"));
     }
 }

@@ -1,6 +1,6 @@
 //! Quorum latency and the highest sustained rate against the number of followers, as a table and as an SVG.
 
-use std::array;
+use std::collections::BTreeSet;
 use std::io::Write;
 
 use anyhow::Result;
@@ -13,7 +13,7 @@ use crate::results::result_line::ResultLine;
 use crate::results::saved::{self, Load};
 use crate::results::spread::Spread;
 
-const FOLLOWERS: [usize; 8] = [3, 7, 15, 31, 63, 127, 255, 511];
+pub(super) const FOLLOWERS: [usize; 8] = [3, 7, 15, 31, 63, 127, 255, 511];
 
 /// The rate of a mostly idle leader. The leader and the followers together take about this much.
 pub(super) const IDLE: &str = "0.5cpu";
@@ -30,7 +30,7 @@ pub(super) type Panel = (&'static str, &'static str, &'static str, fn(&ResultLin
 pub(super) const P50: Panel = ("Quorum latency when idle, p50", TIME, IDLE, p50);
 pub(super) const BUSY_P50: Panel = ("Quorum latency when busy, p50", TIME, BUSY, p50);
 pub(super) const SAVED_P50: Panel = ("Quorum latency, p50", TIME, SHARE, p50);
-const P99: Panel = ("Quorum latency when idle, p99", TIME, IDLE, |r| Some(r.p99_us? * 1e3));
+const P99: Panel = ("Quorum latency when idle, p99", TIME, IDLE, p99);
 pub(super) const HIGHEST_RATE: Panel = ("Highest sustained proposals/s", "", SATURATING_RATE, acked);
 
 const CPU: Panel = ("CPU time per message at the highest rate", TIME, SATURATING_RATE, cpu);
@@ -49,8 +49,7 @@ const PANELS: [Panel; 7] = [
 const PLOTTED: [Panel; 3] = [HIGHEST_RATE, BUSY_P50, P50];
 
 /// The explanation of [`mark`].
-pub(super) const DISTURBED_NOTE: &str =
-    "* has runs that lost 10 % of the CPUs to steal time or other programs.";
+pub(super) const DISTURBED_NOTE: &str = "* has runs that the machine has disturbed.";
 
 /// The figures of a program, by the number of followers.
 pub(super) type Points = Vec<(f64, Spread)>;
@@ -62,21 +61,23 @@ const WIDTH: f64 = 232.0;
 const HEIGHT: f64 = 240.0;
 const STEP: f64 = 304.0;
 
-/// The loads of a sweep.
-pub fn loads() -> impl Iterator<Item = String> {
-    FOLLOWERS
-        .into_iter()
-        .flat_map(|followers| [SATURATING_RATE, SINGLE_RATE, IDLE, BUSY].map(|rate| load(followers, rate)))
+/// The loads of a sweep for one number of followers.
+pub(super) fn loads(followers: usize) -> [String; 4] {
+    [SATURATING_RATE, SINGLE_RATE, IDLE, BUSY].map(|rate| load(followers, rate))
 }
 
-/// True for a load that only measures the cost of a proposal with the baseline.
-pub(super) fn is_cost_probe(name: &str) -> bool {
-    FOLLOWERS.into_iter().any(|followers| name == load(followers, SINGLE_RATE))
+/// The numbers of followers that have loads of a sweep, in ascending order.
+fn counts(loads: &[Load<'_>]) -> Vec<usize> {
+    let count = |it: &Load<'_>| {
+        let (count, rate) = it.name.strip_prefix("load --followers ")?.split_once(" --rate ")?;
+        count.parse().ok().filter(|_| [SATURATING_RATE, IDLE, BUSY, SHARE].contains(&rate))
+    };
+    BTreeSet::from_iter(loads.iter().filter_map(count)).into_iter().collect()
 }
 
 /// The CPU time of all members, in percent of one CPU.
 pub(super) fn utilisation(result: &ResultLine) -> Option<f64> {
-    Some((result.cpu_ns_per_msg * result.msgs_per_s / 1e7).round())
+    Some((result.all_cpu_ns_per_msg() * result.msgs_per_s / 1e7).round())
 }
 
 /// In nanoseconds.
@@ -84,9 +85,14 @@ pub(super) fn p50(result: &ResultLine) -> Option<f64> {
     Some(result.p50_us? * 1e3)
 }
 
+/// In nanoseconds.
+pub(super) fn p99(result: &ResultLine) -> Option<f64> {
+    Some(result.p99_us? * 1e3)
+}
+
 /// In nanoseconds for each message.
 pub(super) fn cpu(result: &ResultLine) -> Option<f64> {
-    Some(result.cpu_ns_per_msg)
+    Some(result.all_cpu_ns_per_msg())
 }
 
 /// Proposals per second that a quorum has acked.
@@ -116,13 +122,15 @@ pub(super) fn points(loads: &[Load<'_>], program: &str, (_, _, rate, figure): Pa
     let point = |followers| {
         Some((followers as f64, saved::spread(runs_of(loads, program, followers, rate), figure)?))
     };
-    FOLLOWERS.into_iter().filter_map(point).collect()
+    counts(loads).into_iter().filter_map(point).collect()
 }
 
-fn note(baseline: &str) -> String {
-    format!(
-        "Idle: {baseline} takes half a CPU. Busy: ten times that rate. All members share a process and use loopback."
-    )
+/// The meaning of the rates, and where the members are.
+pub(super) fn note(loads: &[Load<'_>], baseline: &str) -> String {
+    let mut runs = loads.iter().flat_map(|load| &load.programs).flat_map(|(_, runs)| runs);
+    let is_remote = runs.any(|run| run.result.remote_cpu_ns_per_msg.is_some());
+    let place = if is_remote { "Followers are remote" } else { "One process, loopback" };
+    format!("Idle: {baseline} takes half a CPU. Busy: ten times that rate. {place}, no disk.")
 }
 
 /// Prints a block of rows for each figure, with the ratios of the first program to the others, and then the rates at which the
@@ -130,13 +138,15 @@ fn note(baseline: &str) -> String {
 pub fn print(out: &mut impl Write, reports: &[Report], programs: &[&str], baseline: &str) -> Result<()> {
     let loads = saved::by_load(reports);
     writeln!(out)?;
-    print_row(out, "followers", FOLLOWERS.map(|followers| followers.to_string()))?;
+    let counts = counts(&loads);
+    print_row(out, "followers", counts.iter().map(ToString::to_string))?;
     let offered: Panel = ("Proposals/s when idle", "", IDLE, |r| Some(r.proposals?.rate));
     for ((title, unit, rate, figure), programs) in
         PANELS.map(|panel| (panel, programs)).into_iter().chain([(offered, &[baseline][..])])
     {
         writeln!(out, "{title}")?;
-        let of = |program| FOLLOWERS.map(|followers| runs_of(&loads, program, followers, rate));
+        let loads = &loads;
+        let of = |program| counts.iter().map(move |&followers| runs_of(loads, program, followers, rate));
         for program in programs {
             print_row(
                 out,
@@ -145,9 +155,8 @@ pub fn print(out: &mut impl Write, reports: &[Report], programs: &[&str], baseli
             )?;
         }
         for other in programs.iter().skip(1) {
-            let (own, others) = (of(programs[0]), of(other));
-            let ratios: [_; FOLLOWERS.len()] = array::from_fn(|at| saved::ratio(own[at], others[at], figure));
-            let medians = ratios.map(|ratio| match ratio {
+            let ratios = of(programs[0]).zip(of(other)).map(|(own, other)| saved::ratio(own, other, figure));
+            let medians = ratios.clone().map(|ratio| match ratio {
                 Some(ratio) => {
                     format!("{}{} x", if ratio.is_ranked() { "" } else { "~" }, digits(ratio.0.median))
                 }
@@ -158,11 +167,11 @@ pub fn print(out: &mut impl Write, reports: &[Report], programs: &[&str], baseli
         }
     }
     writeln!(out, "{RATIO_NOTE}\n~ is unclear. {DISTURBED_NOTE}")?;
-    Ok(writeln!(out, "{}", note(baseline))?)
+    Ok(writeln!(out, "{}", note(&loads, baseline))?)
 }
 
-fn print_row(out: &mut impl Write, label: &str, cells: [String; FOLLOWERS.len()]) -> Result<()> {
-    let cells = cells.map(|cell| format!("{cell:>12}")).concat();
+fn print_row(out: &mut impl Write, label: &str, cells: impl Iterator<Item = String>) -> Result<()> {
+    let cells: String = cells.map(|cell| format!("{cell:>12}")).collect();
     Ok(writeln!(out, "{}", format!("{label:<24}{cells}").trim_end())?)
 }
 
@@ -177,7 +186,10 @@ pub fn svg(reports: &[Report], programs: &[&str], baseline: &str) -> String {
     for (number, panel) in PLOTTED.into_iter().enumerate() {
         let lines: Vec<Points> = programs.iter().map(|program| points(&loads, program, panel)).collect();
         let left = 62.0 + STEP * number as f64;
-        svg += &format!("<g transform=\"translate({left} 40)\">\n{}</g>\n", draw(panel, &lines));
+        svg += &format!(
+            "<g transform=\"translate({left} 40)\">\n{}</g>\n",
+            draw(panel, &counts(&loads), &lines)
+        );
     }
     for (number, (program, colour)) in programs.iter().zip(COLOURS.iter().cycle()).enumerate() {
         let left = 62 + 130 * number;
@@ -185,11 +197,11 @@ pub fn svg(reports: &[Report], programs: &[&str], baseline: &str) -> String {
         svg += &text(left as f64 + 28.0, 350.0, "start", program);
     }
     svg += &text(902.0, 350.0, "end", "Dots are medians, vertical lines the range of the rounds.");
-    svg + &text(62.0, 374.0, "start", &note(baseline)) + "</svg>\n"
+    svg + &text(62.0, 374.0, "start", &note(&loads, baseline)) + "</svg>\n"
 }
 
-fn draw((title, unit, ..): Panel, lines: &[Points]) -> String {
-    let followers = FOLLOWERS.into_iter().map(|followers| followers as f64);
+fn draw((title, unit, ..): Panel, counts: &[usize], lines: &[Points]) -> String {
+    let followers = counts.iter().map(|&followers| followers as f64);
     let x = Axis::log("", followers.clone()).at(followers);
     let y = Axis::log(unit, lines.iter().flatten().flat_map(|(_, y)| [y.min, y.max]));
     let (across, down) = (|value| WIDTH * x.place(value), |value| HEIGHT * (1.0 - y.place(value)));
@@ -245,7 +257,7 @@ mod tests {
         print(&mut out, &reports, &["<a>"], "<a>").expect("it fits into memory");
         let table = String::from_utf8(out).expect("it is text");
         let row: Vec<&str> = table.lines().nth(3).expect("the first row").split_whitespace().collect();
-        assert_eq!(row.join(" "), "<a> 200 us* 9 ms* - - 1.50 ms - - -");
+        assert_eq!(row.join(" "), "<a> 200 us* 9 ms* 1.50 ms");
         let svg = svg(&reports, &["<a>"], "<a>");
         assert!(svg.matches("<circle").count() == 3 && !svg.contains("<a>") && !svg.contains("NaN"), "{svg}");
     }
@@ -262,9 +274,6 @@ mod tests {
         let mut out = Vec::new();
         print(&mut out, &reports, &["a", "b", "c"], "b").expect("it fits into memory");
         let table = String::from_utf8_lossy(&out).split_whitespace().collect::<Vec<_>>().join(" ");
-        assert!(
-            table.contains("a / b 0.50 x - - - - - - - 0.25..0.50 a / c ~0.50 x - - - - - - - 0.50..1.25"),
-            "{table}"
-        );
+        assert!(table.contains("a / b 0.50 x 0.25..0.50 a / c ~0.50 x 0.50..1.25"), "{table}");
     }
 }

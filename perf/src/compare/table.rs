@@ -20,7 +20,7 @@ const SAMPLES: &str = "samples";
 pub const FIGURES: [Figure; 11] = [
     ("messages k/s", |r| Some(r.msgs_per_s / 1e3)),
     ("payload MB/s", |r| Some(r.bytes_per_s / 1e6)),
-    ("cpu ns/msg", |r| Some(r.cpu_ns_per_msg)),
+    ("cpu ns/msg", |r| Some(r.all_cpu_ns_per_msg())),
     (SAMPLES, |r| Some(r.samples? as f64)),
     ("p50 us", |r| r.p50_us),
     ("p99 us", |r| r.p99_us),

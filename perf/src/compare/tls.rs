@@ -6,21 +6,14 @@
 use std::io::Write;
 use std::process::Command;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 
-use super::child::Program;
 use super::goals::Wanted::{self, AtLeast, AtMost};
 use super::page::plot;
-use super::repeat::Runs;
-use super::suite::Case;
 use super::sweep;
-use crate::cli::TurnsArgs;
-use crate::machine::Machine;
-use crate::output::Output;
-use crate::progress::Progress;
 use crate::results::origin::ALLOCATOR_NOTE;
 use crate::results::ratio::RATIO_NOTE;
-use crate::results::report::Report;
+use crate::results::report::{OWN_NAME, Report};
 use crate::results::result_line::ResultLine;
 use crate::results::saved;
 use crate::results::spread::Spread;
@@ -58,54 +51,16 @@ const LOADS: [Load; 3] = [
     Load { flags: "rtt --entry-size 64", unit: "us, p50", figure: |r| r.p50_us, goal: Goal::Longer(5.0) },
 ];
 
-const TIME: &str = "--duration 1500ms --warmup 500ms";
-
 /// The records of a busy connection have this size, and all programs use this cipher.
 const CIPHER_SPEED: [&str; 8] = ["speed", "-mr", "-seconds", "1", "-evp", "aes-256-gcm", "-bytes", "16384"];
 
-/// The runs of a load: plain TCP, TLS, and each competitor over TLS, round by round.
-type Columns = Vec<(String, Vec<Report>)>;
-
-/// Measures everything in turns and prints a table and the goals. A missed goal is no failure, because machines differ.
-///
-/// # Errors
-/// The first run that fails.
-pub fn run(args: &TurnsArgs, progress: &Progress) -> Result<()> {
-    args.check()?;
-    let own = Program::this()?;
-    let mut players = vec![("plain".to_owned(), own.clone(), ""), ("TLS".to_owned(), own, " --tls")];
-    players.extend(args.rivals.iter().map(|path| {
-        let rival = Program::rival(path);
-        (format!("{} TLS", rival.name), rival, " --tls")
-    }));
-    let mut runs = Runs::default();
-    let mut cipher = Vec::new();
-    let names = || players.iter().map(|(name, ..)| (name.clone(), Vec::new())).collect();
-    let mut rows: Vec<(&Load, Columns)> = LOADS.iter().map(|load| (load, names())).collect();
-    let machine = Machine::watch(&args.cores);
-    for round in 0..args.rounds {
-        cipher.extend(cipher_speed());
-        for (load, columns) in &mut rows {
-            for turn in 0..players.len() {
-                let at = (turn + round) % players.len();
-                let (name, program, tls) = &players[at];
-                progress.say(&format!("round {}/{} {name}: {}", round + 1, args.rounds, load.flags));
-                let case = Case::new(&format!("{}{tls}", load.flags), TIME);
-                let reports = runs.undisturbed(|| program.run(&case, &args.folder(round), &args.cores))?;
-                let run = reports.into_iter().next().filter(|run| (load.figure)(&run.result).is_some());
-                columns[at].1.push(run.with_context(|| format!("{name} {}: no {}", load.flags, load.unit))?);
-            }
-        }
-    }
-    progress.clear();
-    let mut out = Output::standard();
-    print(&mut out, &rows, Spread::of(cipher))?;
-    write!(out, "{}", machine.summary())?;
-    out.end()
+/// Each load without TLS, and with it.
+pub(super) fn loads() -> Vec<String> {
+    LOADS.iter().flat_map(|load| [load.flags.to_owned(), format!("{} --tls", load.flags)]).collect()
 }
 
 /// The speed of the cipher on one core, in GB/s; `None` without the program `openssl`.
-fn cipher_speed() -> Option<f64> {
+pub(super) fn cipher_speed() -> Option<f64> {
     let output = Command::new("openssl").args(CIPHER_SPEED).output().ok()?;
     parse_speed(&String::from_utf8_lossy(&output.stdout))
 }
@@ -116,12 +71,22 @@ fn parse_speed(text: &str) -> Option<f64> {
     Some(line.rsplit(':').next()?.parse::<f64>().ok()? / 1e9)
 }
 
-fn print(out: &mut impl Write, rows: &[(&Load, Columns)], cipher: Option<Spread>) -> Result<()> {
+/// Prints a table and the goals. A missed goal is no failure, because machines differ.
+pub(super) fn print(out: &mut impl Write, reports: &[Report], cipher: Option<Spread>) -> Result<()> {
     writeln!(out, "\nMedians [min..max], and the CPU time of a message. {ALLOCATOR_NOTE}")?;
-    for (load, columns) in rows {
+    let all = saved::by_load(reports);
+    let find = |name: &str| all.iter().find(|load| load.name == name);
+    for load in &LOADS {
+        let Some((plain, tls)) = find(load.flags).zip(find(&format!("{} --tls", load.flags))) else {
+            continue;
+        };
         writeln!(out, "{}: {}", load.flags, load.unit)?;
-        let runs: Vec<_> = columns.iter().map(|(_, runs)| Vec::from_iter(runs)).collect();
-        for ((name, _), runs) in columns.iter().zip(&runs) {
+        let mut columns =
+            vec![("plain".to_owned(), plain.runs(OWN_NAME)), ("TLS".to_owned(), tls.runs(OWN_NAME))];
+        columns.extend(
+            super::table::baselines(tls).iter().map(|(name, runs)| (format!("{name} TLS"), &runs[..])),
+        );
+        for (name, runs) in &columns {
             if let Some(Spread { median, min, max, .. }) = saved::spread(runs, load.figure) {
                 let (range, cpu) =
                     (format!("[{min:.2}..{max:.2}]"), sweep::cell(runs, (plot::TIME, sweep::cpu)));
@@ -129,10 +94,10 @@ fn print(out: &mut impl Write, rows: &[(&Load, Columns)], cipher: Option<Spread>
                 writeln!(out, "  {name:<14} {median:>8.2} {range:<16}{cpu:>8}{warning}")?;
             }
         }
-        for ((name, _), other) in columns.iter().zip(&runs).skip(2) {
-            writeln!(out, "  TLS / {name}: {}", saved::show_ratio(&runs[1], other, load.figure))?;
+        for (name, other) in &columns[2..] {
+            writeln!(out, "  TLS / {name}: {}", saved::show_ratio(columns[1].1, other, load.figure))?;
         }
-        print_goal(out, load, &columns[0].1, &columns[1].1, cipher)?;
+        print_goal(out, load, columns[0].1, columns[1].1, cipher)?;
     }
     writeln!(out, "{RATIO_NOTE}")?;
     match cipher {
@@ -147,8 +112,8 @@ fn print(out: &mut impl Write, rows: &[(&Load, Columns)], cipher: Option<Spread>
 fn print_goal(
     out: &mut impl Write,
     load: &Load,
-    plain: &[Report],
-    tls: &[Report],
+    plain: &[&Report],
+    tls: &[&Report],
     cipher: Option<Spread>,
 ) -> Result<()> {
     let of_rounds = |compare: &dyn Fn(f64, f64) -> f64| {
@@ -184,29 +149,23 @@ mod tests {
 
     #[test]
     fn goals_are_judged_by_the_median_of_the_rounds() {
-        let runs = |figures: [f64; 3]| {
-            let mut runs = saved::tests::runs("any", "any", &[0; 3]);
+        let runs = |program, load: &str, figures: [f64; 3]| {
+            let mut runs = saved::tests::runs(program, load, &[0; 3]);
             for (Report { result, .. }, figure) in runs.iter_mut().zip(figures) {
                 (result.msgs_per_s, result.bytes_per_s, result.p50_us) =
                     (figure * 1e6, figure * 1e9, Some(figure));
             }
             runs
         };
-        let columns = |plain, tls| -> Columns {
-            [("plain", plain), ("TLS", tls), ("other", [2.0; 3])]
-                .map(|(name, it)| (name.to_owned(), runs(it)))
-                .into()
-        };
-        let rows = vec![
-            (&LOADS[0], columns([10.0, 10.0, 20.0], [4.0, 6.0, 20.0])),
-            (&LOADS[1], columns([3.0; 3], [1.2; 3])),
-            (&LOADS[2], columns([10.0; 3], [16.0; 3])),
-        ];
+        let figures = [[10.0, 10.0, 20.0], [4.0, 6.0, 20.0], [3.0; 3], [1.2; 3], [10.0; 3], [16.0; 3]];
+        let both =
+            |(load, figures): (&String, _)| [runs(OWN_NAME, load, figures), runs("other", load, [2.0; 3])];
+        let reports = Vec::from_iter(loads().iter().zip(figures).flat_map(both).flatten());
         let mut out = Vec::new();
-        print(&mut out, &rows, Spread::of(vec![3.0])).expect("memory takes everything");
+        print(&mut out, &reports, Spread::of(vec![3.0])).expect("memory takes everything");
         let text = String::from_utf8(out).expect("it is text");
         assert!(text.contains("TLS / plain: 0.60, at least 0.5: reached"), "{text}");
-        assert!(text.contains("3.80 us\n  TLS / other: 3.00 x [2.00..10.0] unclear\n"), "{text}");
+        assert!(text.contains("3.80 us\n  TLS / other TLS: 3.00 x [2.00..10.0] unclear\n"), "{text}");
         assert!(text.contains("allows: 0.80, at least 0.8: "), "{text}");
         assert!(text.contains("TLS - plain: 6.00, at most 5: MISSED"), "{text}");
     }

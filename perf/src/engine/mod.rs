@@ -29,8 +29,8 @@ use tokio::runtime::Runtime;
 
 use self::follower::Follower;
 use self::member::{Engine, Input, LEADER, Network, Peer};
-use crate::affinity::{self, default_cores};
-use crate::cli::{self, DEFAULT_DURATION, DEFAULT_WARMUP, DriverName};
+use crate::affinity::{self, Cpus};
+use crate::cli::{DEFAULT_DURATION, DEFAULT_WARMUP, DriverName};
 use crate::machine::{self, Machine};
 use crate::measure::clock::cpu_ns;
 use crate::measure::floor::link;
@@ -117,8 +117,8 @@ pub struct EngineArgs {
     #[arg(long, default_value = DEFAULT_WARMUP, value_parser = duration)]
     pub warmup: Duration,
     /// The CPUs that all processes share.
-    #[arg(long, default_value = default_cores(), value_delimiter = ',', value_parser = cli::core)]
-    pub cores: Vec<usize>,
+    #[command(flatten)]
+    pub cores: Cpus,
     /// The I/O driver; auto is io_uring if it is available, otherwise epoll. Only the design `channel` depends on it.
     #[arg(long, value_enum, ignore_case = true, default_value = "auto")]
     pub driver: DriverName,
@@ -313,6 +313,9 @@ fn report(args: &EngineArgs, Measured { latencies, cpu_ns, .. }: &Measured) -> R
         wait_max_us: None,
         share_min: None,
         build: Some(machine::BUILD.to_owned()),
+        remote_cpu_ns_per_msg: None,
+        unacked: None,
+        window_limit: None,
     };
     let mut report = Report {
         percentiles_us: percentiles_us(latencies),

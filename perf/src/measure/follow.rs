@@ -1,29 +1,27 @@
-//! `raftring-perf follow`: a follower in a process of its own, for one run after another.
+//! `raftring-perf follow`: followers in a process of their own, for one run after another.
+//!
+//! A run of a baseline is handed over to that program, which gets the control connection as its standard input.
 
-use std::io::{ErrorKind, Read, Write};
+use std::io::{ErrorKind, Read, Write, stdin};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream};
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
-use std::thread;
+use std::os::fd::{AsFd, OwnedFd};
+use std::process::Command;
 use std::time::{Duration, Instant};
+use std::{env, thread};
 
-use anyhow::{Context, Result, ensure};
-use raftring::raftpb::Message;
-use raftring::{
-    Config, Cores, CoresConfig, Listen, MemberId, Origin, Placement, Raft, SnapshotStatus, Transport, Via,
-};
+use anyhow::{Context, Result, bail, ensure};
+use raftring::{Driver, Spin};
+use rustix::event::{PollFd, PollFlags, poll};
+use rustix::process::{Signal, set_parent_process_death_signal};
 use socket2::{SockRef, TcpKeepalive};
 
 use crate::affinity;
 use crate::cli::FollowArgs;
-use crate::measure::certificate;
 use crate::measure::clock::cpu_ns;
-use crate::measure::inbox::Inbox;
-use crate::measure::message::{Messages, member_id};
-use crate::measure::plan::{Host, Receive};
-use crate::measure::raftring_player::{CLUSTER, STOP_MAX};
+use crate::measure::followers::Ports;
+use crate::measure::player::{Player, allow_descriptors};
+use crate::measure::raftring_player::Raftring;
 use crate::measure::remote::{Reply, Request, Run, receive_line, send_line};
-use crate::measure::scratch::Scratch;
 use crate::output::{Output, complain};
 
 /// How long a client may take to say what it wants. Others wait meanwhile.
@@ -35,48 +33,142 @@ const LISTEN_MAX: Duration = Duration::from_secs(5);
 /// Pause before an operation that failed is tried again.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
+/// The only programs that a leader can start here. They are in the directory of this one.
+const BASELINES: [&str; 4] = ["tcp-tokio", "tcp-tuned", "tcp-monoio", "tonic"];
+
+/// The variable in which a baseline gets its first address and its run, as JSON.
+const HANDOVER: &str = "RAFTRING_PERF_RUN";
+
+/// Where and how the followers of one run are started.
+pub struct Place {
+    /// One for each follower.
+    pub listeners: Vec<TcpListener>,
+    /// The followers are spread over these CPUs.
+    pub cores: Vec<usize>,
+    /// Whether an idle thread polls.
+    pub spin: Spin,
+    /// How threads wait for sockets.
+    pub driver: Driver,
+    /// The address of the leader.
+    pub leader: IpAddr,
+}
+
+/// Stops the followers of a run, and returns the number of messages that they have received.
+pub type Stop = Box<dyn FnOnce() -> Result<u64>>;
+
 /// Follows one leader after another, until one asks it to end.
 ///
 /// # Errors
-/// If the address cannot be used.
+/// If the addresses cannot be used.
 pub fn run(args: &FollowArgs) -> Result<()> {
-    args.cores.as_deref().map_or(Ok(()), affinity::check)?;
-    let mut listener = listen(args.listen)?;
+    if !args.cores.is_empty() {
+        affinity::check(&args.cores.concat())?;
+    }
+    allow_descriptors();
+    let (address, count) = args.listen;
+    let mut listeners = listen_on_all(address, count)?;
     // With port 0 the system has chosen one, which is kept.
-    let address = listener.local_addr()?;
+    let address = listeners[0].local_addr()?;
+    let ports = Ports { count, ..Ports::parse(&address.to_string()).context("an address has a port")? };
     // Later lines are printed also if an earlier one could not be.
-    writeln!(Output::standard(), "listening on {address}")?;
+    writeln!(Output::standard(), "listening on {ports}")?;
     loop {
-        let (control, leader) = match listener.accept() {
-            Ok((control, leader)) => (control, leader.ip().to_canonical()),
+        let (at, control, leader) = match accept(&listeners) {
+            Ok(accepted) => accepted,
             Err(error) => {
                 complain("raftring-perf", format_args!("cannot accept a connection: {error}"));
                 thread::sleep(RETRY_PAUSE);
                 continue;
             }
         };
+        let check = |wanted: usize| {
+            ensure!((1..=count - at).contains(&wanted), "it has only the ports {ports}: correct the range");
+            Ok(())
+        };
         let reply = match receive_line(&control, REQUEST_MAX) {
             Ok(Request::Stop) => {
                 writeln!(Output::standard(), "{leader} asked to stop")?;
                 return send_line(&control, &Reply::Ready);
             }
+            Ok(Request::Check(wanted)) => check(wanted).map(|()| Some(Reply::Ready)),
             Ok(Request::Run(run)) => {
-                let outcome = follow(args, &run, listener, &control, leader);
-                listener = listen(address)?;
+                let outcome = check(run.count).and_then(|()| {
+                    let used = listeners.drain(..).skip(at).take(run.count).collect();
+                    if run.program == Raftring.name() {
+                        follow(&Raftring, args, &run, used, &control).map(Some)
+                    } else {
+                        hand_over(&run, used, &control).map(|()| None)
+                    }
+                });
+                listeners.clear();
+                listeners = listen_on_all(address, count)?;
                 outcome
             }
             Err(error) => Err(error),
         };
-        let reply = reply.map_or_else(
-            |error| {
-                complain("raftring-perf", format_args!("{leader}: {error:#}"));
-                Reply::Failed(format!("{error:#}"))
-            },
-            |()| Reply::Done,
-        );
-        // A leader that has ended does not wait for it.
-        let _ = send_line(&control, &reply);
+        if let Some(reply) = reply.transpose() {
+            send_reply("raftring-perf", &control, reply);
+        }
     }
+}
+
+/// Serves the one run that `raftring-perf follow` has handed over to this program.
+///
+/// # Errors
+/// If another program has started it.
+pub(crate) fn take_over(player: &dyn Player, args: &FollowArgs) -> Result<()> {
+    let handover =
+        env::var(HANDOVER).context("start raftring-perf follow, which starts this program for its runs")?;
+    let (address, run): (SocketAddr, Run) = serde_json::from_str(&handover)?;
+    set_parent_process_death_signal(Some(Signal::KILL))?;
+    let control = TcpStream::from(stdin().as_fd().try_clone_to_owned()?);
+    let listeners = listen_on_all(address, run.count);
+    let reply = listeners.and_then(|listeners| follow(player, args, &run, listeners, &control));
+    send_reply(player.name(), &control, reply);
+    Ok(())
+}
+
+fn hand_over(run: &Run, listeners: Vec<TcpListener>, control: &TcpStream) -> Result<()> {
+    let name = run.program.as_str();
+    ensure!(
+        BASELINES.contains(&name),
+        "it has no followers for {name:?}, but only for raftring and {BASELINES:?}"
+    );
+    let address = listeners[0].local_addr()?;
+    drop(listeners);
+    let status = Command::new(env::current_exe()?.with_file_name(name))
+        .args(env::args_os().skip(1))
+        .env(HANDOVER, serde_json::to_string(&(address, run))?)
+        .stdin(OwnedFd::from(control.try_clone()?))
+        .status()
+        .with_context(|| {
+            format!("cannot start {name}: copy it beside raftring-perf, or use perf/run.sh follow")
+        })?;
+    ensure!(status.success(), "{name} has ended with {status}");
+    Ok(())
+}
+
+fn send_reply(program: &str, control: &TcpStream, reply: Result<Reply>) {
+    let reply = reply.unwrap_or_else(|error| {
+        complain(program, format_args!("{error:#}"));
+        Reply::Failed(format!("{error:#}"))
+    });
+    // A leader that has ended does not wait for it.
+    let _ = send_line(control, &reply);
+}
+
+/// Returns the next connection to any of `listeners`, with the position of that listener and the client's address.
+fn accept(listeners: &[TcpListener]) -> Result<(usize, TcpStream, IpAddr)> {
+    let mut polled = Vec::from_iter(listeners.iter().map(|listener| PollFd::new(listener, PollFlags::IN)));
+    rustix::io::retry_on_intr(|| poll(&mut polled, None))?;
+    let at =
+        polled.iter().position(|listener| !listener.revents().is_empty()).context("no listener is ready")?;
+    let (control, client) = listeners[at].accept()?;
+    Ok((at, control, client.ip().to_canonical()))
+}
+
+fn listen_on_all(first: SocketAddr, count: usize) -> Result<Vec<TcpListener>> {
+    (first.port()..=u16::MAX).take(count).map(|port| listen(SocketAddr::new(first.ip(), port))).collect()
 }
 
 /// Binds the address, again if the sockets of the last run are still being closed. `[::]` takes IPv4 as well.
@@ -98,130 +190,56 @@ fn listen(address: SocketAddr) -> Result<TcpListener> {
 
 /// One run: follows until the leader ends the control connection.
 fn follow(
+    player: &dyn Player,
     args: &FollowArgs,
     run: &Run,
-    listener: TcpListener,
+    listeners: Vec<TcpListener>,
     control: &TcpStream,
-    leader: IpAddr,
-) -> Result<()> {
+) -> Result<Reply> {
     ensure!(
         run.number > 0 && run.entries_per_message > 0,
         "the leader sent a run without a follower or entries"
     );
-    let mut cores = args.cores.clone().map_or_else(|| CoresConfig::here(1), CoresConfig::on);
-    (cores.spin, cores.driver) = (args.spin, args.driver.driver());
-    let cores = Cores::start(&cores).context("the cores do not start")?;
-    let mut config = Config::new(member_id(run.number), CLUSTER);
-    config.listen = Listen::Listener(listener);
-    config.placement = Placement::Core(0);
-    // The transport has read the files when it has started.
-    let files = Scratch::new(&std::env::temp_dir())?;
-    if let Some(pem) = &run.certificate {
-        (config.listen_tls, config.tls) = (true, Some(certificate::save(files.path(), pem)?));
-    }
-    let follower = Arc::new(Follower {
-        lends: run.receive == Receive::Lent && run.host == Host::Core,
-        messages: Messages::of(0, run.entries_per_message),
-        transport: OnceLock::new(),
-        inbox: (run.host == Host::Thread).then(Inbox::default),
-        received: AtomicU64::new(0),
-    });
+    let mut cores = match args.listen {
+        _ if !args.cores.is_empty() => args.cores.concat(),
+        (_, 1) => vec![rustix::thread::sched_getcpu()],
+        _ => affinity::preferred(),
+    };
+    cores.truncate(run.count);
+    let leader = control.peer_addr()?.ip().to_canonical();
     let (start, cpu) = (Instant::now(), cpu_ns());
-    let transport = Transport::start(config, &cores, Arc::clone(&follower) as Arc<dyn Raft>)?;
-    drop(files);
-    ensure!(follower.transport.set(transport.clone()).is_ok(), "a follower has one transport");
-    let application = follower.inbox.is_some().then(|| {
-        let follower = Arc::clone(&follower);
-        thread::spawn(move || follower.run_application())
-    });
-    let scheme = if run.certificate.is_some() { "https" } else { "http" };
-    let url = format!("{scheme}://{}", SocketAddr::new(leader, run.port));
-    let ended = transport.add_peer(member_id(0), [url]).map_err(Into::into).and_then(|()| {
-        send_line(control, &Reply::Ready)?;
-        wait_for_end(control)
-    });
-    let is_stopped = transport.stop().wait(STOP_MAX);
-    follower.inbox.iter().for_each(Inbox::close);
-    let is_joined = application.is_none_or(|thread| thread.join().is_ok());
-    cores.stop();
-    ended?;
-    ensure!(
-        is_stopped && is_joined,
-        "the transport did not end within {STOP_MAX:?}, or its application panicked"
-    );
-    let messages = follower.received.load(Ordering::Relaxed);
+    let stop = player
+        .follow(run, Place { listeners, cores, spin: args.spin, driver: args.driver.driver(), leader })?;
+    let measured = send_line(control, &Reply::Ready).and_then(|()| wait_for_end(control));
+    let messages = stop();
+    let (measured, messages) = (measured?, messages?);
     writeln!(
         Output::standard(),
-        "{} from {leader}: {messages} messages in {:.1} s, {:.0} ns of CPU time per message",
+        "{} from {leader}: {messages} messages in {:.1} s, {:.0} ns of CPU time per message, with {}",
         run.mode,
         start.elapsed().as_secs_f64(),
-        (cpu_ns() - cpu) as f64 / messages.max(1) as f64
+        (cpu_ns() - cpu) as f64 / messages.max(1) as f64,
+        player.name()
     )?;
-    Ok(())
+    Ok(Reply::Done { cpu_ns: measured })
 }
 
-/// Waits until the leader ends the control connection, or its machine no longer answers.
-fn wait_for_end(mut control: &TcpStream) -> Result<()> {
+/// Waits until the leader ends the control connection, or its machine no longer answers. Returns the CPU time between the
+/// first and the last byte of the leader.
+fn wait_for_end(mut control: &TcpStream) -> Result<u64> {
     let keepalive = TcpKeepalive::new().with_time(REQUEST_MAX).with_interval(REQUEST_MAX).with_retries(2);
     SockRef::from(control).set_tcp_keepalive(&keepalive)?;
     control.set_read_timeout(None)?;
-    let mut ignored = [0; 64];
-    while control.read(&mut ignored).context("the leader ended during the run")? > 0 {}
-    Ok(())
-}
-
-/// Answers a leader.
-struct Follower {
-    /// Messages are read in place.
-    lends: bool,
-    messages: Messages,
-    transport: OnceLock<Transport>,
-    /// The queue to the application thread; `None` if the application runs on the core.
-    inbox: Option<Inbox<Message>>,
-    received: AtomicU64,
-}
-
-impl Follower {
-    fn take(&self, messages: &[Message]) {
-        if let Some(transport) = self.transport.get() {
-            transport.send(self.messages.answers(messages));
-        }
-        self.received.fetch_add(messages.len() as u64, Ordering::Relaxed);
-    }
-
-    fn run_application(&self) {
-        self.inbox.iter().for_each(|inbox| inbox.consume(|messages| self.take(messages)));
-    }
-}
-
-impl Raft for Follower {
-    fn process(&self, origin: Origin, messages: &mut Vec<Message>) {
-        // Hellos on the other stream do not show that this one works.
-        if origin.via != Via::Msgapp {
-            messages.retain(|message| !self.messages.is_hello(message));
-        }
-        match &self.inbox {
-            Some(inbox) => inbox.put(messages.drain(..)),
-            None => {
-                self.take(messages);
-                messages.clear();
+    let (mut opened, mut measured) = (None, 0);
+    loop {
+        match control.read(&mut [0]) {
+            Ok(0) => return Ok(measured),
+            Ok(_) => {
+                let now = cpu_ns();
+                measured = now - *opened.get_or_insert(now);
             }
+            Err(error) if error.kind() == ErrorKind::Interrupted => {}
+            Err(error) => bail!("the leader ended during the run: {error}"),
         }
     }
-
-    fn process_ref(&self, origin: Origin, messages: &[Message]) -> usize {
-        if !self.lends || origin.via != Via::Msgapp {
-            return 0;
-        }
-        self.take(messages);
-        messages.len()
-    }
-
-    fn is_id_removed(&self, _id: MemberId) -> bool {
-        false
-    }
-
-    fn report_unreachable(&self, _id: MemberId) {}
-
-    fn report_snapshot(&self, _id: MemberId, _status: SnapshotStatus) {}
 }

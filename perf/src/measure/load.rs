@@ -10,6 +10,7 @@
 //! `load` is an open loop: its latencies count from the time at which a burst was due, and bursts that were due within
 //! the measured window are sent even if the load has fallen behind at its end. While too many proposals wait for a
 //! quorum ([`Plan::uncommitted_max`](crate::measure::plan::Plan::uncommitted_max)), further ones are sent late.
+//! With `--rate max` only that window limits the load, and latencies count from the send.
 
 use std::iter::StepBy;
 use std::ops::Range;
@@ -23,6 +24,9 @@ use crate::measure::quorum;
 /// How long an open loop may take at the end to send what was due before, in nanoseconds. What is left then counts as
 /// dropped.
 const CATCH_UP_MAX: u64 = 10_000_000;
+
+/// A saturating load begins with so many single proposals, which show the round trip without a queue.
+const LONE_PROPOSALS: u64 = 3;
 
 /// The next action for the driver of a load.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -86,6 +90,7 @@ pub struct Load {
     other_cpus: Vec<usize>,
     schedule: Option<Schedule>,
     is_open_loop: bool,
+    is_saturated: bool,
     bursts: u64,
     /// The followers to which this load sends.
     followers: StepBy<Range<usize>>,
@@ -97,19 +102,24 @@ impl Load {
     /// The load of `plan`; its schedule starts now.
     #[must_use]
     pub fn new(plan: &Plan, meter: &Arc<Meter>) -> Self {
+        let schedule = plan.pace.map(|pace| Schedule {
+            pace,
+            start: meter.clock.now(),
+            bursts_per_send_max: plan.proposals_per_call as u64,
+        });
+        if let Some(schedule) = schedule.filter(|_| !plan.is_saturated()) {
+            meter.note_schedule(schedule);
+        }
         Self {
             meter: Arc::clone(meter),
             batch: plan.batch() as u64,
             in_flight_max: plan.in_flight_max() as u64,
             uncommitted_max: plan.uncommitted_max() as u64,
             other_cpus: plan.cores[plan.leader_cores..].to_vec(),
-            schedule: plan.pace.map(|pace| Schedule {
-                pace,
-                start: meter.clock.now(),
-                bursts_per_send_max: plan.proposals_per_call as u64,
-            }),
+            schedule,
             followers: (0..plan.followers).step_by(1),
             is_open_loop: plan.mode == Mode::Load,
+            is_saturated: plan.is_saturated(),
             bursts: 0,
             next: vec![0; plan.followers],
         }
@@ -155,7 +165,7 @@ impl Load {
         debug_assert!(batch.is_empty(), "the driver hands over every batch");
         if self.meter.is_over() {
             return match self.schedule {
-                Some(schedule) if self.is_open_loop => self.catch_up(schedule, batch),
+                Some(schedule) if self.is_open_loop && !self.is_saturated => self.catch_up(schedule, batch),
                 _ => Turn::Over,
             };
         }
@@ -172,8 +182,10 @@ impl Load {
                 if !self.may_propose() {
                     break;
                 }
-                let due = schedule.due(burst);
-                self.meter.late(due, now);
+                let due = if self.is_saturated { now } else { schedule.due(burst) };
+                if !self.is_saturated {
+                    self.meter.late(due, now);
+                }
                 let stamp = if self.is_open_loop { due } else { now };
                 for follower in self.followers.clone() {
                     self.offer(follower, stamp, batch);
@@ -194,9 +206,14 @@ impl Load {
         }
     }
 
+    fn window(&self) -> u64 {
+        if self.is_saturated && self.bursts <= LONE_PROPOSALS { 1 } else { self.uncommitted_max }
+    }
+
     /// False while too many proposals of an open loop wait for a quorum.
     fn may_propose(&self) -> bool {
-        let keeping_up = self.followers.clone().filter(|&to| self.in_flight(to) < self.uncommitted_max);
+        let window = self.window();
+        let keeping_up = self.followers.clone().filter(|&to| self.in_flight(to) < window);
         !self.is_open_loop || keeping_up.count() >= quorum::needed(self.followers.len())
     }
 
@@ -204,10 +221,7 @@ impl Load {
     fn may_wait_for_quorum(&self) -> bool {
         for follower in self.followers.clone() {
             // The frontiers are read again below, after all declarations.
-            _ = self
-                .meter
-                .credits
-                .declare(follower, (self.next[follower] + 1).saturating_sub(self.uncommitted_max));
+            _ = self.meter.credits.declare(follower, (self.next[follower] + 1).saturating_sub(self.window()));
         }
         !self.may_propose()
     }

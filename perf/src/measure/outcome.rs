@@ -6,14 +6,19 @@ use std::path::Path;
 use anyhow::Result;
 use hdrhistogram::Histogram;
 
+use super::followers::Ports;
 use super::meter::{Outcome, Writes, histogram};
 use super::plan::Plan;
 use crate::machine;
+use crate::results::rates::ANSWERED_MIN;
 use crate::results::report::{self, AnswersReport, BUCKETS_PER_DOUBLING, Report, print_percentiles};
 use crate::results::result_line::{Proposals, ResultLine, is_reliable};
 
 /// The percentiles of every histogram that is printed; the largest value follows them.
 pub const PERCENTILES: [f64; 7] = [50.0, 75.0, 90.0, 95.0, 99.0, 99.9, 99.99];
+
+/// The window is the limit if a run has this share of the rate that it allows.
+const WINDOW_USED_MIN: f64 = 0.7;
 
 impl Report {
     /// The report about `outcome` of `plan` with `implementation`.
@@ -39,6 +44,7 @@ impl Report {
             all_us: percentiles_us(all),
             followers_us: answers.followers.iter().map(percentiles_us).collect(),
             late_us: percentiles_us(&outcome.lateness),
+            addresses: plan.remote.iter().flat_map(Ports::addresses).collect(),
         });
         let result = ResultLine {
             implementation: implementation.to_owned(),
@@ -63,6 +69,9 @@ impl Report {
             wait_max_us: outcome.fairness.map(|fairness| fairness.wait_max as f64 / 1e3),
             share_min: outcome.fairness.map(|fairness| fairness.share_min),
             build: Some(machine::BUILD.to_owned()),
+            remote_cpu_ns_per_msg: outcome.remote_cpu_ns.map(|cpu_ns| cpu_ns as f64 / messages.max(1.0)),
+            unacked: outcome.answers.as_ref().map(|answers| answers.unacked).filter(|unacked| *unacked > 0),
+            window_limit: limiting_window(plan, outcome),
         };
         Self {
             result,
@@ -71,12 +80,22 @@ impl Report {
             answers,
             run: None,
             round: None,
-            failed_runs: None,
+            failed_runs: outcome.failure.is_some().then_some(1),
+            failure: outcome.failure.as_ref().map(|failure| format!("{failure:#}")),
             histogram_us: buckets_us(&outcome.latencies),
             intervals: Vec::new(),
             origin: None,
         }
     }
+}
+
+/// The window of a `load` that has not kept its rate, if the round trip has allowed little more with that window.
+fn limiting_window(plan: &Plan, outcome: &Outcome) -> Option<u64> {
+    let (answers, window) = (outcome.answers.as_ref()?, plan.uncommitted_max() as u64);
+    let acked = answers.proposals as f64 / outcome.elapsed.as_secs_f64();
+    let allowed = window as f64 * 1e9 / answers.fastest as f64;
+    let is_behind = acked < ANSWERED_MIN * plan.pace?.rate as f64;
+    (is_behind && acked >= WINDOW_USED_MIN * allowed && answers.proposals > 0).then_some(window)
 }
 
 /// Prints how many writes went straight to the sockets and how many through the ring, where that is known.
@@ -148,7 +167,11 @@ pub(crate) fn buckets_us(latencies: &Histogram<u64>) -> Vec<(f64, u64)> {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
+    use crate::measure::meter::Answers;
+    use crate::measure::plan::{Mode, Pace, tests::push};
 
     #[test]
     fn percentiles_are_microseconds_and_end_with_the_largest() {
@@ -170,6 +193,22 @@ mod tests {
         latencies.saturating_record_n(2_000, 200);
         let names: Vec<String> = percentiles_us(&latencies).into_iter().map(|(name, _)| name).collect();
         assert_eq!(names, ["p50", "p75", "p90", "p95", "max"]);
+    }
+
+    #[test]
+    fn the_window_is_the_limit_if_the_round_trip_allows_little_more() {
+        let limit = |rate, proposals, fastest| {
+            let plan = Plan { mode: Mode::Load, pace: Some(Pace { rate, burst: 1 }), ..push() };
+            let answers = Some(Answers { proposals, followers: Vec::new(), unacked: 0, fastest });
+            limiting_window(
+                &plan,
+                &Outcome { answers, ..Outcome::plain(Duration::from_secs(1), 0, histogram()) },
+            )
+        };
+        assert_eq!(limit(50_000, 39_300, 50_000_000), Some(2048));
+        assert_eq!(limit(39_000, 39_000, 50_000_000), None, "the rate is kept");
+        assert_eq!(limit(50_000, 39_300, 1_000_000), None, "something else is too slow");
+        assert_eq!(limit(50_000, 0, u64::MAX), None);
     }
 
     #[test]

@@ -7,6 +7,8 @@ use anyhow::{Result, ensure};
 use raftring::{Driver, Spin};
 use serde::{Deserialize, Serialize};
 
+use crate::measure::followers::{FOLLOWERS_MAX, Ports};
+pub use crate::results::result_line::RATE_MAX;
 pub use crate::results::saved::short_name;
 
 /// Maximum number of messages for one follower in one `send` while the load is limited by the window.
@@ -31,13 +33,14 @@ const PROPOSALS_MAX: usize = 1 << 18;
 /// All followers together.
 const PROPOSED_BYTES_MAX: usize = 512 << 20;
 
-/// Limits of the proposals of `load` that a quorum has not acked. Further ones wait, as they do in a raft leader, so an
+/// Without `--window`, the limits of the proposals of `load` that a quorum has not acked. Further ones wait, as they do in a raft leader, so an
 /// overloaded transport goes on at its highest rate. Both are within the default limits of raftring's queues.
 const UNCOMMITTED_MAX: usize = 2048;
 const UNCOMMITTED_BYTES_MAX: usize = 16 << 20;
 
-/// More followers would need more descriptors and memory than a laptop has.
-const FOLLOWERS_MAX: usize = 1024;
+/// No program sustains so many messages per second to all followers without batching most of them.
+const BATCHED_RATE_MIN: u64 = 3_000_000;
+
 /// Frames stay below the size limits of both ends.
 const MESSAGE_BYTES_MAX: usize = 64 << 20;
 
@@ -116,14 +119,16 @@ pub struct Plan {
     pub driver: Driver,
     /// How many followers the leader has.
     pub followers: usize,
-    /// The addresses of followers in other processes; empty if all are in this one.
-    pub remote: Vec<String>,
+    /// The other processes that have the followers; empty if all are in this one.
+    pub remote: Vec<Ports>,
     /// Bytes of data in one entry.
     pub entry_size: usize,
     /// Entries in one MsgApp.
     pub entries_per_message: usize,
     /// Messages in flight to one follower, when no pace is set.
     pub window: usize,
+    /// Proposals of `load` that may wait for a quorum, if that is not the default.
+    pub proposal_window: Option<usize>,
     /// The schedule, unless the load is limited only by the window.
     pub pace: Option<Pace>,
     /// How long is measured.
@@ -166,7 +171,14 @@ impl Plan {
             "--leader-cores {} needs --host core, and at least 1 and at most as many as --cores and --followers",
             self.leader_cores
         );
-        ensure!(self.window > 0, "--window 0 never lets a message go: give at least 1");
+        ensure!(
+            self.window > 0 && self.proposal_window != Some(0),
+            "--window 0 never lets a message go: give at least 1"
+        );
+        ensure!(
+            self.proposal_window <= Some(PROPOSALS_MAX),
+            "this --window is more than load can track: give at most {PROPOSALS_MAX}"
+        );
         ensure!(!self.duration.is_zero(), "--duration 0 measures nothing: give a time such as 4s");
         let bytes = self.entry_size.saturating_mul(self.entries_per_message);
         ensure!(
@@ -200,7 +212,8 @@ impl Plan {
             (Mode::Rtt, _) => 1,
             (Mode::Load, Some(pace)) => {
                 let bytes = self.entry_size * self.entries_per_message * self.followers;
-                (PROPOSED_BYTES_MAX / bytes.max(1)).min(PROPOSALS_MAX).max(pace.burst)
+                let least = pace.burst + self.proposal_window.map_or(0, |window| window - 1);
+                (PROPOSED_BYTES_MAX / bytes.max(1)).min(PROPOSALS_MAX).max(least)
             }
             (_, Some(pace)) => pace.burst * RATED_BURSTS_MAX,
             (_, None) => self.window,
@@ -211,7 +224,21 @@ impl Plan {
     #[must_use]
     pub fn uncommitted_max(&self) -> usize {
         let bytes = self.entry_size * self.entries_per_message;
-        (UNCOMMITTED_BYTES_MAX / bytes.max(1)).clamp(2, UNCOMMITTED_MAX).min(self.in_flight_max())
+        let default = (UNCOMMITTED_BYTES_MAX / bytes.max(1)).clamp(2, UNCOMMITTED_MAX);
+        self.proposal_window.unwrap_or(default).min(self.in_flight_max())
+    }
+
+    /// True for `load --rate max`, which has no schedule to keep: it proposes whenever the window has room.
+    #[must_use]
+    pub fn is_saturated(&self) -> bool {
+        self.mode == Mode::Load && self.pace.is_some_and(|pace| pace.rate >= RATE_MAX)
+    }
+
+    /// True if the load is so high that its rate matters more than its latency. A baseline may tune itself for that.
+    #[must_use]
+    pub fn is_batched(&self) -> bool {
+        let is_high = |pace: Pace| pace.rate.saturating_mul(self.followers as u64) >= BATCHED_RATE_MIN;
+        self.pace.map_or(self.mode == Mode::Push, is_high)
     }
 
     /// The core of a member (0 is the leader), as an index into [`Plan::cores`].
@@ -247,6 +274,7 @@ impl Plan {
         let burst = self.pace.map_or(1, |pace| pace.burst);
         let flags = [
             self.has_window(default_window).then(|| format!(" --window {}", self.window)),
+            self.proposal_window.map(|window| format!(" --window {window}")),
             pushed.map(|pace| format!(" --rate {}", pace.rate)),
             (burst != 1).then(|| format!(" --burst {burst}")),
             (self.proposals_per_call != PROPOSALS_PER_CALL)
@@ -311,7 +339,8 @@ impl Plan {
 
     /// The window and the cores for the name of a file, if they are not the defaults.
     pub(crate) fn label_end(&self, default_window: usize) -> String {
-        let window = self.has_window(default_window).then(|| format!("-w{}", self.window));
+        let window = self.has_window(default_window).then_some(self.window).or(self.proposal_window);
+        let window = window.map(|window| format!("-w{window}"));
         let cores = (self.cores != [0, 1]).then(|| format!("-c{}", self.cores_by(".")));
         [window, cores].into_iter().flatten().collect()
     }
@@ -373,6 +402,7 @@ pub(crate) mod tests {
             entry_size: 64,
             entries_per_message: 3,
             window: 256,
+            proposal_window: None,
             pace: None,
             duration: Duration::from_millis(50),
             warmup: Duration::from_millis(10),

@@ -21,6 +21,7 @@ use crate::measure::batch::Batch;
 use crate::measure::black_hole::BlackHole;
 use crate::measure::causes::Causes;
 use crate::measure::certificate::{self, Pem};
+use crate::measure::follow::{Place, Stop};
 use crate::measure::inbox::Inbox;
 use crate::measure::load::Load;
 use crate::measure::message::member_id;
@@ -29,7 +30,7 @@ use crate::measure::plan::{Host, Mode, Plan, Receive, Sending};
 use crate::measure::player::Player;
 use crate::measure::remote::{Remotes, Run};
 use crate::measure::scratch::Scratch;
-use crate::measure::{drive, rtt};
+use crate::measure::{drive, raftring_follower, rtt};
 
 /// The cluster id of every run.
 pub(crate) const CLUSTER: u64 = 0xbe_ac_4e_d0;
@@ -64,6 +65,10 @@ impl Player for Raftring {
         load.end()?;
         cluster.count_writes();
         cluster.stop()
+    }
+
+    fn follow(&self, run: &Run, place: Place) -> Result<Stop> {
+        raftring_follower::start(run, place)
     }
 }
 
@@ -209,17 +214,10 @@ impl Cluster {
     fn connect_remotes(&self) -> Result<()> {
         let (plan, leader) = (&self.plan, self.members[0].transport());
         let port = leader.local_addr().context("the leader does not listen")?.port();
-        self.remotes.start(|number| Run {
-            number,
-            port,
-            mode: plan.mode,
-            host: plan.host,
-            receive: plan.receive,
-            entries_per_message: plan.entries_per_message,
-            certificate: self.certificate.clone(),
-        })?;
+        self.remotes.start(Raftring.name(), plan, port, self.certificate.clone())?;
+        self.remotes.follow_meter(&self.meter);
         let scheme = if plan.tls { "https" } else { "http" };
-        for (number, address) in (1..).zip(self.remotes.addresses()) {
+        for (number, address) in (1..).zip(self.remotes.addresses()?) {
             let url = format!("{scheme}://{address}");
             leader.add_peer_on(plan.leaders_core(number), member_id(number), [url])?;
         }
@@ -328,7 +326,7 @@ impl Cluster {
             ensure!(host.join().is_ok(), "an application thread panicked");
         }
         self.cores.stop();
-        self.remotes.finish()
+        self.remotes.finish(&self.meter)
     }
 }
 
@@ -373,16 +371,18 @@ fn config_of(plan: &Plan, number: usize, address: IpAddr, tls: Option<Tls>) -> C
     config.handshakes_per_address_max = config.handshakes_max;
     config.placement = Placement::Core(plan.core_of(number));
     (config.listen_tls, config.tls) = (plan.tls, tls);
-    config.lane_messages_max = config.lane_messages_max.max(plan.window).min(LANE_MESSAGES_MAX);
+    let window = plan.proposal_window.unwrap_or(plan.window);
+    config.lane_messages_max = config.lane_messages_max.max(window).min(LANE_MESSAGES_MAX);
     config.lane_bytes_max = config.lane_bytes_max.max(window_bytes(plan));
     config
 }
 
 /// Bytes for one follower that the load may hand over without waiting for credit, so its queue must take them.
-/// On a schedule the default limits apply, and what exceeds them is dropped.
+/// On a schedule without `--window` the default limits apply, and what exceeds them is dropped.
 fn window_bytes(plan: &Plan) -> usize {
     let message = plan.entry_size * plan.entries_per_message;
-    if plan.pace.is_none() { plan.window.saturating_mul(message) } else { 0 }
+    let window = if plan.pace.is_none() { Some(plan.window) } else { plan.proposal_window };
+    window.map_or(0, |window| window.saturating_mul(message))
 }
 
 impl Member {
@@ -439,7 +439,7 @@ impl Raft for Member {
     }
 
     fn process_ref(&self, origin: Origin, messages: &[Message]) -> usize {
-        let looks = self.receive == Receive::Lent && self.mode != Mode::Rtt && self.inbox.is_none();
+        let looks = self.receive == Receive::Lent && self.inbox.is_none();
         // `process` checks the hellos of members that connect.
         let is_load =
             self.connected.load(Ordering::Relaxed) && (self.number == 0 || origin.via == Via::Msgapp);

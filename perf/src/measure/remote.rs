@@ -1,11 +1,12 @@
 //! Followers in other processes, as the leader sees them.
 //!
 //! ```text
-//!   leader                                        raftring-perf follow --listen HOST:PORT
-//!     ── control connection: Request::Run ──────>   starts a transport on the same port
+//!   leader                                        raftring-perf follow --listen HOST:FIRST-LAST
+//!     ── control connection: Request::Run ──────>   starts a follower on each port of the run
 //!     <───────────────────────── Reply::Ready ───
-//!     ══ messages and answers, by raftring ══════
-//!     ── end of the control connection ─────────>   stops the transport and listens again
+//!     ══ messages and acks ══════════════════════
+//!     ── a byte at each end of the measurement ─>   reads its CPU time
+//!     ── end of the control connection ─────────>   stops the followers and listens again
 //!     <───────────────────────── Reply::Done ────
 //! ```
 //!
@@ -13,21 +14,37 @@
 //! needs no flags of the load.
 
 use std::collections::BTreeSet;
-use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, Shutdown, TcpStream, ToSocketAddrs};
+use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, Shutdown, SocketAddr, TcpStream, ToSocketAddrs};
+use std::sync::Arc;
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::measure::certificate::Pem;
-use crate::measure::plan::{Host, Mode, Receive};
-use crate::output::Output;
+use crate::measure::followers::{Followers, Ports};
+use crate::measure::meter::Meter;
+use crate::measure::plan::{Host, Mode, Plan, Receive};
+use crate::output::{Output, complain};
+use crate::signals;
 
-/// Time limit for a connection and for each reply. A follower stops a transport in between, which may take 5 s.
+/// Time limit for the replies of all followers. A follower stops its transports in between, which may take 5 s.
 const REPLY_MAX: Duration = Duration::from_secs(10);
+
+/// Time limit for one attempt to connect.
+const CONNECT_MAX: Duration = Duration::from_secs(3);
+
+/// A run waits so long for followers that do not listen yet.
+pub(crate) const LATE_MAX: Duration = Duration::from_secs(30);
+
+/// A longer wait is announced. Between two runs a follower does not listen for a moment.
+const SILENT_WAIT_MAX: Duration = Duration::from_secs(2);
+
+/// Pause between two attempts to connect.
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// Connections that are made at the same time.
 const CONNECTING_MAX: usize = 128;
@@ -35,21 +52,27 @@ const CONNECTING_MAX: usize = 128;
 /// The longest line, which holds a certificate and its key.
 const LINE_BYTES_MAX: u64 = 64 << 10;
 
-/// What a leader asks a follower's process to do.
+/// What a leader asks a process of followers to do.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub enum Request {
-    /// Be a follower until the control connection ends.
+    /// Be followers until the control connection ends.
     Run(Box<Run>),
+    /// Reply if there are so many ports, from that of the control connection on.
+    Check(usize),
     /// End the process.
     Stop,
 }
 
-/// What a follower needs to know of a run.
+/// What followers need to know of a run.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct Run {
-    /// The number of the follower, from 1.
+    /// The transport: `raftring`, or the name of a baseline.
+    pub program: String,
+    /// The number of the follower on the port of the control connection, from 1.
     pub number: usize,
-    /// The port on which the leader listens.
+    /// The number of followers, on that port and the next ones.
+    pub count: usize,
+    /// The port on which the leader listens, if it does.
     pub port: u16,
     /// The load, which decides how messages are answered.
     pub mode: Mode,
@@ -59,37 +82,42 @@ pub struct Run {
     pub receive: Receive,
     /// Entries in one message.
     pub entries_per_message: usize,
+    /// See [`Plan::is_batched`].
+    pub is_batched: bool,
     /// The certificate of all members, if connections are encrypted.
     pub certificate: Option<Pem>,
 }
 
-/// What a follower's process answers.
+/// What a process of followers answers.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub enum Reply {
     /// It is ready for the run, or ends as asked.
     Ready,
     /// The run is over for it.
-    Done,
+    Done {
+        /// The CPU time of its process during the measurement.
+        cpu_ns: u64,
+    },
     /// It cannot do what was asked.
     Failed(String),
 }
 
-/// The control connections to all followers of a run; none if they are in this process.
-pub struct Remotes(Vec<Remote>);
+/// The control connections to all processes of followers; none if the followers are in this process.
+pub struct Remotes(Arc<[Remote]>);
 
 struct Remote {
-    /// As it was typed.
-    address: String,
+    ports: Ports,
     control: TcpStream,
 }
 
 impl Remotes {
-    /// Connects to the followers at these addresses.
+    /// Waits for these processes, and connects to them.
     ///
     /// # Errors
     /// If one of them cannot be reached.
-    pub fn connect(addresses: &[String]) -> Result<Self> {
-        connect_to_all(addresses, Remote::connect).map(Self)
+    pub fn connect(processes: &[Ports]) -> Result<Self> {
+        wait_for(processes, LATE_MAX)?;
+        Ok(Self(connect_to_all(processes, Remote::connect)?.into()))
     }
 
     /// True if the followers are in this process.
@@ -98,9 +126,18 @@ impl Remotes {
         self.0.is_empty()
     }
 
-    /// Their addresses, as they were typed.
-    pub fn addresses(&self) -> impl Iterator<Item = &str> {
-        self.0.iter().map(|remote| remote.address.as_str())
+    /// The address of each follower, with the IP address at which its process has answered.
+    ///
+    /// # Errors
+    /// If a connection has ended.
+    pub fn addresses(&self) -> Result<Vec<SocketAddr>> {
+        let mut addresses = Vec::new();
+        for Remote { ports, control } in self.0.iter() {
+            let ip = control.peer_addr()?.ip();
+            addresses
+                .extend((ports.first..=u16::MAX).take(ports.count).map(|port| SocketAddr::new(ip, port)));
+        }
+        Ok(addresses)
     }
 
     /// The address at which all followers reach this process.
@@ -118,53 +155,107 @@ impl Remotes {
         })
     }
 
-    /// The names and addresses of all members, for their certificate.
+    /// The addresses of all members, for their certificate.
     ///
     /// # Errors
     /// If a connection has ended.
     pub fn hosts(&self) -> Result<Vec<String>> {
         let mut hosts = BTreeSet::from([Ipv4Addr::LOCALHOST.to_string()]);
-        for Remote { address, control } in &self.0 {
-            let typed = address.rsplit_once(':').map_or(address.as_str(), |(host, _)| host);
-            hosts.insert(typed.trim_matches(['[', ']']).to_owned());
+        for Remote { control, .. } in self.0.iter() {
             let ends = [control.local_addr()?, control.peer_addr()?];
             hosts.extend(ends.map(|end| end.ip().to_canonical().to_string()));
         }
         Ok(hosts.into_iter().collect())
     }
 
-    /// Starts all followers at the same time. `run` says what each is asked.
+    /// Starts all followers of `program` at the same time. The leader listens on `port`.
     ///
     /// # Errors
     /// If one of them does not start.
-    pub fn start(&self, run: impl Fn(usize) -> Run) -> Result<()> {
-        for (number, remote) in (1..).zip(&self.0) {
-            remote.ask(&Request::Run(Box::new(run(number))))?;
+    pub fn start(&self, program: &str, plan: &Plan, port: u16, certificate: Option<Pem>) -> Result<()> {
+        let mut run = Run {
+            program: program.to_owned(),
+            number: 1,
+            count: 0,
+            port,
+            mode: plan.mode,
+            host: plan.host,
+            receive: plan.receive,
+            entries_per_message: plan.entries_per_message,
+            is_batched: plan.is_batched(),
+            certificate,
+        };
+        for remote in self.0.iter() {
+            run.count = remote.ports.count;
+            remote.ask(&Request::Run(Box::new(run.clone())))?;
+            run.number += run.count;
         }
-        self.0.iter().try_for_each(Remote::check_reply)
+        let deadline = Instant::now() + REPLY_MAX;
+        self.0.iter().try_for_each(|remote| remote.reply(deadline).map(drop))
     }
 
-    /// Ends the run for all followers.
+    /// Makes the followers measure their CPU time while `meter` measures.
+    pub fn follow_meter(&self, meter: &Meter) {
+        let remotes = Arc::clone(&self.0);
+        // `finish` reports a follower that has ended.
+        meter.call_at_both_ends(move || remotes.iter().for_each(|to| _ = (&to.control).write_all(b"\n")));
+    }
+
+    /// Ends the run for all followers, and gives `meter` their CPU time.
     ///
     /// # Errors
-    /// If one of them has ended before.
-    pub fn finish(self) -> Result<()> {
+    /// If some of them were lost during the run.
+    pub fn finish(self, meter: &Meter) -> Result<()> {
         // The connection of a follower that has ended may be closed; its reply is checked below.
         self.0.iter().for_each(|remote| _ = remote.control.shutdown(Shutdown::Write));
-        self.0.iter().try_for_each(|remote| remote.check_reply().context("a follower ended during the run"))
+        let deadline = Instant::now() + REPLY_MAX;
+        let mut losses = Vec::new();
+        for remote in self.0.iter() {
+            match remote.reply(deadline) {
+                Ok(Reply::Done { cpu_ns }) => meter.add_remote_cpu(cpu_ns),
+                Ok(other) => losses.push(format!("{} has replied {other:?}", remote.ports)),
+                Err(error) => losses.push(format!("{error:#}")),
+            }
+        }
+        ensure!(losses.is_empty(), "followers were lost during the run: {}", losses.join("; "));
+        Ok(())
     }
 }
 
-/// Calls `connect` for many addresses at the same time, because a follower that is connected waits only a few
-/// seconds for its request.
-fn connect_to_all<T: Send>(
-    addresses: &[String],
-    connect: impl Fn(&str) -> Result<T> + Sync,
+/// Waits until these processes listen, and checks that they have their ports.
+///
+/// # Errors
+/// If one of them does not listen within `limit`, or refuses.
+pub(crate) fn wait_for(processes: &[Ports], limit: Duration) -> Result<()> {
+    let began = Instant::now();
+    let wait = |ports: &Ports| {
+        let mut is_announced = false;
+        let remote = loop {
+            match Remote::connect(ports) {
+                Ok(remote) => break remote,
+                Err(error) if began.elapsed() >= limit => return Err(error),
+                Err(error) if began.elapsed() >= SILENT_WAIT_MAX && !is_announced => {
+                    complain("raftring-perf", format_args!("waiting for up to {limit:?}: {error:#}"));
+                    is_announced = true;
+                }
+                Err(_) => signals::sleep(RETRY_PAUSE)?,
+            }
+        };
+        remote.ask(&Request::Check(ports.count))?;
+        remote.reply(Instant::now() + REPLY_MAX)
+    };
+    connect_to_all(processes, wait).map(drop)
+}
+
+/// Calls `connect` for many processes at the same time, because one that is connected waits only a few seconds for its request.
+fn connect_to_all<P: Sync, T: Send>(
+    processes: &[P],
+    connect: impl Fn(&P) -> Result<T> + Sync,
 ) -> Result<Vec<T>> {
-    let mut connected = Vec::with_capacity(addresses.len());
-    for some in addresses.chunks(CONNECTING_MAX) {
+    let mut connected = Vec::with_capacity(processes.len());
+    for some in processes.chunks(CONNECTING_MAX) {
         thread::scope(|scope| {
-            let threads: Vec<_> = some.iter().map(|address| scope.spawn(|| connect(address))).collect();
+            let threads: Vec<_> = some.iter().map(|process| scope.spawn(|| connect(process))).collect();
             for thread in threads {
                 connected.push(thread.join().map_err(|_| anyhow!("a thread panicked"))??);
             }
@@ -179,50 +270,55 @@ fn connect_to_all<T: Send>(
 /// # Errors
 /// If some of them cannot be reached, or are busy with a run. The others have ended.
 pub fn stop(addresses: &[String]) -> Result<()> {
+    let Followers { processes, .. } = Followers::parse(&addresses.join(",")).map_err(anyhow::Error::msg)?;
+    ensure!(!processes.is_empty(), "no address is given: write those of the followers, as 10.0.0.2:7000");
     let mut out = Output::standard();
-    let mut stop = |address: &str| -> Result<()> {
-        let remote = Remote::connect(address)?;
+    let mut stop = |ports: &Ports| -> Result<()> {
+        let remote = Remote::connect(ports)?;
         remote.ask(&Request::Stop)?;
-        remote.check_reply()?;
-        writeln!(out, "{address} has ended")?;
-        Ok(())
+        remote.reply(Instant::now() + REPLY_MAX)?;
+        Ok(writeln!(out, "{ports} has ended")?)
     };
-    // A comma before a space leaves an empty address.
-    let addresses: Vec<&str> = addresses.iter().map(|at| at.trim()).filter(|at| !at.is_empty()).collect();
-    ensure!(!addresses.is_empty(), "no address is given: write those of the followers, as 10.0.0.2:7000");
-    let failures: Vec<String> =
-        addresses.into_iter().filter_map(|at| stop(at).err()).map(|error| format!("{error:#}")).collect();
+    let failures =
+        Vec::from_iter(processes.iter().filter_map(|ports| Some(format!("{:#}", stop(ports).err()?))));
     ensure!(failures.is_empty(), "{}", failures.join("\n"));
     out.end()
 }
 
 impl Remote {
-    fn connect(address: &str) -> Result<Self> {
-        let found = address.to_socket_addrs().with_context(|| format!("cannot look up {address}"))?;
+    fn connect(ports: &Ports) -> Result<Self> {
+        let Ports { host, first, .. } = ports;
+        let found =
+            format!("{host}:{first}").to_socket_addrs().with_context(|| format!("cannot look up {host}"))?;
         let mut failure = anyhow!("it has no address");
         for one in found {
-            match TcpStream::connect_timeout(&one, REPLY_MAX) {
-                Ok(control) => return Ok(Self { address: address.to_owned(), control }),
+            match TcpStream::connect_timeout(&one, CONNECT_MAX) {
+                Ok(control) => {
+                    control.set_nodelay(true)?;
+                    return Ok(Self { ports: ports.clone(), control });
+                }
                 Err(error) => failure = error.into(),
             }
         }
         // There, its own name may be an address that only that machine reaches.
-        let port = address.rsplit_once(':').map_or(address, |(_, port)| port);
+        let any_host = Ports { host: String::new(), ..ports.clone() };
         Err(failure.context(format!(
-            "no follower at {address}: start one there with raftring-perf follow --listen :{port}"
+            "no follower at {ports}: start one there with raftring-perf follow --listen {any_host}"
         )))
     }
 
     fn ask(&self, request: &Request) -> Result<()> {
         send_line(&self.control, request)
-            .with_context(|| format!("cannot ask the follower at {}", self.address))
+            .with_context(|| format!("cannot ask the follower at {}", self.ports))
     }
 
-    fn check_reply(&self) -> Result<()> {
-        let reply = receive_line(&self.control, REPLY_MAX);
-        match reply.with_context(|| format!("no reply of a follower at {}", self.address))? {
-            Reply::Ready | Reply::Done => Ok(()),
-            Reply::Failed(why) => bail!("the follower at {} failed: {why}", self.address),
+    fn reply(&self, deadline: Instant) -> Result<Reply> {
+        // A reply that has arrived is also read after the deadline.
+        let timeout = deadline.saturating_duration_since(Instant::now()).max(Duration::from_millis(1));
+        let reply = receive_line(&self.control, timeout);
+        match reply.with_context(|| format!("no reply of the follower at {}", self.ports))? {
+            Reply::Failed(why) => bail!("the follower at {} failed: {why}", self.ports),
+            reply => Ok(reply),
         }
     }
 }
@@ -238,10 +334,16 @@ pub(crate) fn send_line(mut stream: &TcpStream, what: &impl Serialize) -> Result
 pub(crate) fn receive_line<T: DeserializeOwned>(stream: &TcpStream, timeout: Duration) -> Result<T> {
     stream.set_read_timeout(Some(timeout))?;
     let mut line = String::new();
-    BufReader::new(stream.take(LINE_BYTES_MAX)).read_line(&mut line)?;
+    match BufReader::new(stream.take(LINE_BYTES_MAX)).read_line(&mut line) {
+        Err(error) if error.kind() == ErrorKind::WouldBlock => {
+            bail!("it is paused, cut off, or busy with another run")
+        }
+        Err(error) if error.kind() == ErrorKind::ConnectionReset => {}
+        result => _ = result?,
+    }
+    ensure!(!line.is_empty(), "it has ended, or is busy with another run");
     // During a run the port belongs to the transport, which speaks HTTP.
-    let is_busy = line.is_empty() || line.starts_with("HTTP/");
-    ensure!(!is_busy, "it is busy with another run, has ended, or is another program");
+    ensure!(!line.starts_with("HTTP/"), "it is busy with another run, or is another program");
     serde_json::from_str(&line).context("it sent something else: use the same release of raftring-perf")
 }
 
@@ -256,7 +358,7 @@ mod tests {
     fn followers_are_connected_at_the_same_time_and_stay_in_order() {
         let addresses = ["a:1", "b:1", "c:1"].map(str::to_owned);
         let connecting = AtomicUsize::new(0);
-        let connect = |address: &str| {
+        let connect = |address: &String| {
             connecting.fetch_add(1, Ordering::SeqCst);
             wait_until("all connect", REPLY_MAX, || connecting.load(Ordering::SeqCst) == addresses.len())?;
             Ok(address.to_owned())

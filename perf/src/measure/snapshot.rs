@@ -215,7 +215,7 @@ impl Stage {
     fn start(args: &SnapshotArgs, scratch: &Scratch) -> Result<Self> {
         let clock = Clock::start();
         let folder = SnapshotFolder::open(scratch.path().join("received"))?.with_reserve(1 << 30, 0);
-        let mut config = CoresConfig::on(args.cores.clone());
+        let mut config = CoresConfig::on(args.cores.to_vec());
         config.snapshot_bytes_per_second_max = args.rate;
         config.spin = args.spin;
         let cores = Cores::start(&config)?;

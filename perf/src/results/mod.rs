@@ -1,6 +1,7 @@
 //! What a run saves: the formats that [`crate::measure`] writes and [`crate::compare`] reads.
 
 pub mod export;
+pub mod histogram;
 pub mod origin;
 pub mod rates;
 pub mod ratio;

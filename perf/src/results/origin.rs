@@ -5,6 +5,9 @@ use serde::{Deserialize, Serialize};
 /// From this share of the CPU time on, other programs change the figures.
 pub const OTHERS_PERCENT_MAX: f64 = 10.0;
 
+/// A longer pause of the thread that keeps the schedule is a pause of the machine, and not of the transport.
+pub const OVERSLEEP_US_MAX: f64 = 5_000.0;
+
 /// The heading of a table names the allocator, because rates differ by up to 40 % with another one.
 pub const ALLOCATOR_NOTE: &str = "All Rust programs use mimalloc.";
 
@@ -20,6 +23,10 @@ pub struct Origin {
     pub cpu: String,
     /// The number of CPUs on which the run took place.
     pub cpus: usize,
+    /// The number of CPUs that the machine has; 0 if it is not known.
+    pub cpus_online: usize,
+    /// Some CPUs of the run are threads of one core.
+    pub has_siblings: bool,
     /// The release of Linux.
     pub kernel: String,
     /// The release of raftring.
@@ -34,6 +41,8 @@ pub struct Origin {
     pub flags: String,
     /// The share of the CPUs' time that other programs, and other guests of the host, took during the run.
     pub others_percent: Option<f64>,
+    /// The longest time by which the thread that keeps the schedule woke too late.
+    pub oversleep_us: f64,
 }
 
 impl Origin {
@@ -51,8 +60,13 @@ impl Origin {
     /// One line about the machine.
     #[must_use]
     pub fn machine(&self) -> String {
-        let cpus = if self.cpus == 1 { "CPU" } else { "CPUs" };
-        format!("{} {cpus} of {}, Linux {}", self.cpus, self.cpu, self.kernel)
+        let cpus = match (self.cpus, self.cpus_online) {
+            (1, 0 | 1) => "1 CPU".to_owned(),
+            (used, 0) => format!("{used} CPUs"),
+            (used, online) => format!("{used} of {online} CPUs"),
+        };
+        let siblings = if self.has_siblings { " with sibling threads" } else { "" };
+        format!("{cpus}{siblings}, {}, Linux {}", self.cpu, self.kernel)
     }
 }
 

@@ -7,11 +7,11 @@ use anyhow::Result;
 
 use super::ratio::RATIO_NOTE;
 use super::report::{OWN_NAME, Report};
-use super::result_line::ResultLine;
+use super::result_line::{RATE_MAX, ResultLine};
 use super::saved::{self, Load};
 
 /// A program keeps up while a quorum answers this share of the proposals,
-const ANSWERED_MIN: f64 = 0.95;
+pub(crate) const ANSWERED_MIN: f64 = 0.95;
 /// and its p50 is at most this many times the lowest one at lower rates.
 const P50_GROWTH_MAX: f64 = 10.0;
 
@@ -20,6 +20,7 @@ struct Step {
     rate: f64,
     answered: f64,
     p50_us: Option<f64>,
+    window_limit: Option<f64>,
 }
 
 /// Prints the medians of all runs of `load`: a block of rows for each figure, and a column for each program. With several
@@ -30,7 +31,7 @@ pub fn print_table(out: &mut impl Write, reports: &[Report]) -> Result<()> {
         ("quorum: p50 / p99 in us", |runs| {
             format!("{} / {}", cell(runs, 0, |r| r.p50_us), cell(runs, 0, |r| r.p99_us))
         }),
-        ("CPU time per message in us", |runs| cell(runs, 1, |r| Some(r.cpu_ns_per_msg / 1e3))),
+        ("CPU time per message in us", |runs| cell(runs, 1, |r| Some(r.all_cpu_ns_per_msg() / 1e3))),
         ("proposals/s acked", |runs| cell(runs, 0, |r| Some(r.proposals?.proposals_per_s))),
     ];
     let loads = saved::by_load(reports);
@@ -55,6 +56,14 @@ pub fn print_table(out: &mut impl Write, reports: &[Report]) -> Result<()> {
     Ok(writeln!(out, "{RATIO_NOTE}")?)
 }
 
+/// Prints which figures are only bounds, because proposals had no quorum or the window was the limit.
+pub fn print_bounds(out: &mut impl Write, reports: &[Report]) -> Result<()> {
+    for load in saved::by_load(reports) {
+        load.bounds().iter().try_for_each(|line| writeln!(out, "{}, {line}", load.name))?;
+    }
+    Ok(())
+}
+
 /// Prints a row for each load, and a column of at least `width` for each of `programs`.
 fn print_block(
     out: &mut impl Write,
@@ -69,29 +78,43 @@ fn print_block(
     for load in loads {
         let runs = &load.programs[0].1;
         let Some(rate) = saved::median(runs, |r| Some(r.proposals?.rate)) else { continue };
+        let rate = if rate >= RATE_MAX as f64 { "max".to_owned() } else { format!("{rate:.0}/s") };
         let first = &runs[0].result;
         let followers = if first.followers == 1 { "follower" } else { "followers" };
-        let name = format!("{} {followers}, {rate:.0}/s", first.followers);
+        let name = format!("{} {followers}, {rate}", first.followers);
         let cells = programs.iter().map(|name| format!("{:>1$}", cell(load, name), width(name)));
         writeln!(out, "{name:<26}{}", cells.collect::<String>())?;
     }
     Ok(())
 }
 
-/// Prints the knee of each program, from runs that differ only in their rate.
+/// Prints the knee of each program, for each number of followers that has several rates.
 pub fn print_knees(out: &mut impl Write, reports: &[Report]) -> Result<()> {
-    let loads = saved::by_load(reports);
+    let counts = BTreeSet::from_iter(reports.iter().map(|run| run.result.followers));
+    for &count in &counts {
+        let runs = Vec::from_iter(reports.iter().filter(|run| run.result.followers == count).cloned());
+        let label = if counts.len() > 1 { format!(" with {count} followers") } else { String::new() };
+        print_knee(out, &saved::by_load(&runs), &label)?;
+    }
+    Ok(())
+}
+
+fn print_knee(out: &mut impl Write, loads: &[Load<'_>], label: &str) -> Result<()> {
+    if loads.len() < 2 {
+        return Ok(());
+    }
     writeln!(out)?;
-    for program in programs(&loads) {
+    for program in programs(loads) {
         let step = |load: &Load<'_>| {
             let runs = load.runs(program);
             Some(Step {
                 rate: saved::median(runs, |r| Some(r.proposals?.rate))?,
                 answered: saved::median(runs, |r| Some(r.proposals?.proposals_per_s))?,
                 p50_us: saved::median(runs, |r| r.p50_us),
+                window_limit: saved::median(runs, |r| Some(r.window_limit? as f64)),
             })
         };
-        writeln!(out, "{program}: {}", knee(loads.iter().filter_map(step).collect()))?;
+        writeln!(out, "{program}{label}: {}", knee(loads.iter().filter_map(step).collect()))?;
     }
     Ok(())
 }
@@ -99,7 +122,12 @@ pub fn print_knees(out: &mut impl Write, reports: &[Report]) -> Result<()> {
 fn knee(mut steps: Vec<Step>) -> String {
     steps.sort_by(|a, b| a.rate.total_cmp(&b.rate));
     let (mut kept, mut best_us) = (None, f64::INFINITY);
-    for Step { rate, answered, p50_us } in steps {
+    for Step { rate, answered, p50_us, window_limit } in steps {
+        if let Some(window) = window_limit {
+            return format!(
+                "no knee up to {answered:.0}/s, where the window of {window} was the limit: raise --window"
+            );
+        }
         let symptom = match p50_us {
             _ if answered < ANSWERED_MIN * rate => format!("{:.0} % are acked", 100.0 * answered / rate),
             Some(us) if us > P50_GROWTH_MAX * best_us => {
@@ -137,7 +165,15 @@ mod tests {
     fn the_knee_is_before_the_first_rate_that_is_not_kept() {
         let of = |steps: &[(f64, f64, f64)]| {
             knee(
-                steps.iter().map(|&(rate, answered, us)| Step { rate, answered, p50_us: Some(us) }).collect(),
+                steps
+                    .iter()
+                    .map(|&(rate, answered, us)| Step {
+                        rate,
+                        answered,
+                        p50_us: Some(us),
+                        window_limit: None,
+                    })
+                    .collect(),
             )
         };
         assert_eq!(of(&[(10.0, 10.0, 90.0), (20.0, 19.0, 900.0)]), "no knee up to 20/s: add higher rates");
@@ -146,5 +182,10 @@ mod tests {
             "the knee is between 20/s and 40/s, where the p50 is 12 times its lowest"
         );
         assert_eq!(of(&[(10.0, 5.0, 90.0)]), "the knee is below 10/s, where 50 % are acked: add lower rates");
+        let limited = Step { rate: 50.0, answered: 39.0, p50_us: None, window_limit: Some(2.0) };
+        assert_eq!(
+            knee(vec![limited]),
+            "no knee up to 39/s, where the window of 2 was the limit: raise --window"
+        );
     }
 }

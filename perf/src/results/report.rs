@@ -7,9 +7,10 @@ use std::{fmt, fs};
 use anyhow::{Context, Result, ensure};
 use serde::{Deserialize, Serialize};
 
+use super::histogram;
 use super::origin::{self, Origin};
 use crate::output::{self, Output};
-use crate::results::result_line::{Fields, Proposals, ResultLine};
+use crate::results::result_line::{Fields, ResultLine};
 
 /// The name of this program in comparisons.
 pub const OWN_NAME: &str = "raftring";
@@ -38,6 +39,9 @@ pub struct Report {
     /// The number of runs that failed in its comparison, if any did.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failed_runs: Option<usize>,
+    /// Why this run has failed, after it had begun to measure.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failure: Option<String>,
     /// The upper bounds of buckets in microseconds, in ascending order, and the number of latencies in each.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub histogram_us: Vec<(f64, u64)>,
@@ -99,6 +103,9 @@ pub struct AnswersReport {
     pub followers_us: Vec<Vec<(String, f64)>>,
     /// From the scheduled time until the load sent the proposal.
     pub late_us: Vec<(String, f64)>,
+    /// The address of each follower, if they are in other processes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub addresses: Vec<String>,
 }
 
 impl Report {
@@ -140,17 +147,56 @@ impl Report {
         self.origin.as_ref()?.others_percent
     }
 
-    /// True if other programs took enough CPU time to change the figures.
+    /// How much other programs or pauses of the machine have disturbed the run, as a multiple of what is tolerated.
+    #[must_use]
+    pub fn disturbance(&self) -> f64 {
+        let Some(origin) = &self.origin else { return 0.0 };
+        let others = origin.others_percent.unwrap_or_default() / origin::OTHERS_PERCENT_MAX;
+        others.max(origin.oversleep_us / origin::OVERSLEEP_US_MAX)
+    }
+
+    /// True if that has changed the figures.
     #[must_use]
     pub fn is_disturbed(&self) -> bool {
-        self.others_percent().is_some_and(|percent| percent >= origin::OTHERS_PERCENT_MAX)
+        self.disturbance() >= 1.0
+    }
+
+    /// Sentences on what the figures of this run do not show.
+    #[must_use]
+    pub fn warnings(&self) -> Vec<String> {
+        let oversleep_us = self.origin.as_ref().map(|origin| origin.oversleep_us);
+        let warnings = [
+            self.failure.as_ref().map(|failure| format!("The run has failed: {failure}.")),
+            origin::warning(self.others_percent()),
+            oversleep_us
+                .filter(|us| *us >= origin::OVERSLEEP_US_MAX)
+                .map(|us| format!("The machine paused the load for {:.0} ms: measure again.", us / 1e3)),
+        ];
+        warnings.into_iter().flatten().chain(self.bounds()).collect()
+    }
+
+    /// Sentences on the figures that are only lower bounds.
+    #[must_use]
+    pub fn bounds(&self) -> Vec<String> {
+        let bounds = [
+            self.result.unacked.map(|count| {
+                format!("{count} proposals had no quorum. They count with their age, so the latencies are lower bounds.")
+            }),
+            self.result.window_limit.map(|window| format!("The window of {window} proposals was the limit: raise --window.")),
+        ];
+        bounds.into_iter().flatten().collect()
     }
 
     /// The subcommand and its flags, as far as they are known.
     #[must_use]
     pub fn load(&self) -> String {
         if let Some(run) = &self.run {
-            return run.load.clone();
+            // Releases before 0.9 have no word for the highest rate.
+            let words = Vec::from_iter(run.load.split(' '));
+            let is_max =
+                |at: usize| at > 0 && words[at - 1] == "--rate" && ["100M", "100000000"].contains(&words[at]);
+            return Vec::from_iter((0..words.len()).map(|at| if is_max(at) { "max" } else { words[at] }))
+                .join(" ");
         }
         let r = &self.result;
         let mut load = format!("{} --followers {} --entry-size {}", r.mode, r.followers, r.entry_size);
@@ -162,7 +208,7 @@ impl Report {
             load += &format!(" --host {}", r.host);
         }
         if let Some(proposals) = &r.proposals {
-            load += &format!(" --rate {:.0}", proposals.rate);
+            load += &format!(" --rate {}", proposals.rate_flag());
         }
         if r.tls {
             load += " --tls";
@@ -188,15 +234,22 @@ impl Report {
         if let Some(origin) = &self.origin {
             writeln!(out, "  {}\n  {}", origin.software(), origin.machine())?;
         }
-        origin::warning(self.others_percent()).iter().try_for_each(|line| writeln!(out, "  {line}"))?;
+        self.warnings().iter().try_for_each(|line| writeln!(out, "  {line}"))?;
         if let Some(proposals) = &r.proposals {
-            let Proposals { rate, proposals_per_s, .. } = proposals;
-            writeln!(out, "  proposals  {proposals_per_s:>14.0} /s of {rate:.0} /s")?;
+            writeln!(
+                out,
+                "  proposals  {:>14.0} /s, at --rate {}",
+                proposals.proposals_per_s,
+                proposals.rate_flag()
+            )?;
         }
         writeln!(out, "  messages   {:>14.0} /s", r.msgs_per_s)?;
         writeln!(out, "  entries    {:>14.0} /s", r.entries_per_s)?;
         writeln!(out, "  payload    {:>14.1} MB/s", r.bytes_per_s / 1e6)?;
         writeln!(out, "  CPU time   {:>14.1} ns/message", r.cpu_ns_per_msg)?;
+        if let Some(cpu_ns) = r.remote_cpu_ns_per_msg {
+            writeln!(out, "  CPU time   {cpu_ns:>14.1} ns/message in the followers' processes")?;
+        }
         writeln!(out, "  dropped    {:>14}", r.dropped)?;
         if let Some((wait, share)) = r.wait_max_us.zip(r.share_min) {
             writeln!(
@@ -209,8 +262,10 @@ impl Report {
             writeln!(out, "  samples    {samples:>14}")?;
         }
         let Some(answers) = &self.answers else {
+            histogram::print(out, "  Latency, % of samples", &[("", &[self])])?;
             return print_percentiles(out, "latency", &self.percentiles_us);
         };
+        histogram::print(out, "  Time until a quorum acks, % of proposals", &[("", &[self])])?;
         print_percentiles(out, "quorum", &self.percentiles_us)?;
         print_percentiles(out, "ack", &answers.all_us)?;
         answers.print_followers(out)
@@ -238,6 +293,7 @@ impl From<ResultLine> for Report {
             run: None,
             round: None,
             failed_runs: None,
+            failure: None,
             histogram_us: Vec::new(),
             intervals: Vec::new(),
             origin: None,
@@ -251,14 +307,17 @@ impl AnswersReport {
         for name in ["p50", "p99"] {
             let of = |(at, latencies): (usize, &Vec<(String, f64)>)| {
                 let (_, us) = latencies.iter().find(|(known, _)| known == name)?;
-                Some((at + 1, *us))
+                Some((at, *us))
             };
             let mut each: Vec<(usize, f64)> = self.followers_us.iter().enumerate().filter_map(of).collect();
             each.sort_by(|(_, a), (_, b)| a.total_cmp(b));
             if let [(fastest, least), .., (slowest, most)] = each[..] {
+                let [fastest, slowest] = [fastest, slowest].map(|at| {
+                    self.addresses.get(at).cloned().unwrap_or_else(|| format!("follower {}", at + 1))
+                });
                 writeln!(
                     out,
-                    "  followers {name:>4} {least:>12.1} us (follower {fastest}) to {most:.1} us (follower {slowest})"
+                    "  followers {name:>4} {least:>12.1} us ({fastest}) to {most:.1} us ({slowest})"
                 )?;
             }
         }
@@ -284,12 +343,11 @@ pub fn write(path: &Path, bytes: &[u8]) -> Result<()> {
     fs::write(path, bytes).with_context(|| format!("cannot write {}", path.display()))
 }
 
-/// Prints percentiles as bars on a logarithmic scale.
+/// Prints percentiles in one line, if there are any.
 pub fn print_percentiles(out: &mut impl Write, what: &str, percentiles: &[(String, f64)]) -> Result<()> {
-    for (name, us) in percentiles {
-        // Eight columns per decade above 100 ns, so that a long tail shows as a long bar.
-        let bar = ((us * 10.0).max(1.0).log10() * 8.0) as usize;
-        writeln!(out, "  {what} {name:>6} {us:>12.1} us  {}", "#".repeat(bar))?;
+    let cells = Vec::from_iter(percentiles.iter().map(|(name, us)| format!("{name} {us:.1}")));
+    if !cells.is_empty() {
+        writeln!(out, "  {:<14} {}", format!("{what}, us"), cells.join("  "))?;
     }
     Ok(())
 }

@@ -13,6 +13,9 @@ use serde::{Deserialize, Serialize};
 
 const MARK: &str = "RESULT";
 
+/// The `rate` of `load --rate max`, which is more than any program sustains.
+pub const RATE_MAX: u64 = 100_000_000;
+
 /// A percentile with fewer samples above it is not shown: it would be the maximum, or chance.
 const SAMPLES_ABOVE_MIN: u64 = 10;
 
@@ -79,6 +82,15 @@ pub struct ResultLine {
     /// The profile with which cargo has built the program.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub build: Option<String>,
+    /// The CPU time of followers in other processes for each message.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub remote_cpu_ns_per_msg: Option<f64>,
+    /// Proposals without a quorum at the end, if there are any. They count with their age, so the latencies are lower bounds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unacked: Option<u64>,
+    /// The window of `load`, if it has limited the rate.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub window_limit: Option<u64>,
 }
 
 /// The figures of an open loop. The latencies of its `RESULT` line are those until a quorum had answered.
@@ -99,6 +111,12 @@ pub struct Proposals {
 }
 
 impl ResultLine {
+    /// The CPU time of all members for each message, in nanoseconds.
+    #[must_use]
+    pub fn all_cpu_ns_per_msg(&self) -> f64 {
+        self.cpu_ns_per_msg + self.remote_cpu_ns_per_msg.unwrap_or_default()
+    }
+
     /// The line without the percentiles that have too few samples. The line itself has them, because scripts expect numbers.
     #[must_use]
     pub fn reliable(&self) -> Self {
@@ -122,6 +140,14 @@ impl ResultLine {
     }
 }
 
+impl Proposals {
+    /// The rate as `--rate` takes it.
+    #[must_use]
+    pub fn rate_flag(&self) -> String {
+        if self.rate >= RATE_MAX as f64 { "max".to_owned() } else { format!("{:.0}", self.rate) }
+    }
+}
+
 impl fmt::Display for ResultLine {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{MARK} impl={} mode={} host={}", self.implementation, self.mode, self.host)?;
@@ -142,7 +168,10 @@ impl fmt::Display for ResultLine {
         self.samples.iter().try_for_each(|samples| write!(f, " samples={samples}"))?;
         self.wait_max_us.iter().try_for_each(|wait| write!(f, " wait_max_us={wait:.1}"))?;
         self.share_min.iter().try_for_each(|share| write!(f, " share_min={share:.2}"))?;
-        self.build.iter().try_for_each(|build| write!(f, " build={build}"))
+        self.build.iter().try_for_each(|build| write!(f, " build={build}"))?;
+        self.remote_cpu_ns_per_msg.iter().try_for_each(|cpu| write!(f, " remote_cpu_ns_per_msg={cpu:.1}"))?;
+        self.unacked.iter().try_for_each(|unacked| write!(f, " unacked={unacked}"))?;
+        self.window_limit.iter().try_for_each(|window| write!(f, " window_limit={window}"))
     }
 }
 
@@ -194,6 +223,9 @@ impl FromStr for ResultLine {
             wait_max_us: fields.optional("wait_max_us")?,
             share_min: fields.optional("share_min")?,
             build: fields.optional("build")?,
+            remote_cpu_ns_per_msg: fields.optional("remote_cpu_ns_per_msg")?,
+            unacked: fields.optional("unacked")?,
+            window_limit: fields.optional("window_limit")?,
         })
     }
 }
@@ -264,7 +296,7 @@ pub(crate) mod tests {
         );
         let open_loop = format!(
             "{LINE} rate=10000 proposals_per_s=9999 answer_p50_us=80.5 answer_p99_us=100.0 late_p50_us=- late_p99_us=3.0 \
-             samples=7 wait_max_us=12.5 share_min=0.97 build=lto"
+             samples=7 wait_max_us=12.5 share_min=0.97 build=lto remote_cpu_ns_per_msg=8.5 unacked=3 window_limit=2048"
         );
         let line: ResultLine = open_loop.parse().expect("a valid line");
         assert_eq!(line.to_string(), open_loop);

@@ -33,10 +33,20 @@ impl<'a> Load<'a> {
         self.programs.iter().find(|(name, _)| name == program).map_or(&[], |(_, runs)| runs)
     }
 
-    /// A line for each program that has disturbed runs.
+    /// A line for each program that has disturbed runs, or whose figures are only bounds.
     #[must_use]
     pub fn warnings(&self) -> Vec<String> {
         let of = |(name, runs): &(String, Vec<&Report>)| Some(format!("{name}: {}", disturbance(runs)?));
+        self.programs.iter().filter_map(of).chain(self.bounds()).collect()
+    }
+
+    /// The [`Report::bounds`] of the first such run of each program.
+    #[must_use]
+    pub fn bounds(&self) -> Vec<String> {
+        let of = |(name, runs): &(String, Vec<&Report>)| {
+            let bounds = runs.iter().map(|run| run.bounds()).find(|bounds| !bounds.is_empty())?;
+            Some(format!("{name}: {}", bounds.join(" ")))
+        };
         self.programs.iter().filter_map(of).collect()
     }
 
@@ -67,7 +77,9 @@ pub fn invalid(failed_runs: usize) -> String {
 #[must_use]
 pub fn missing_runs(reports: &[Report]) -> Vec<String> {
     let failed = reports.iter().filter_map(|report| report.failed_runs).max().map(|runs| invalid(runs) + ".");
-    failed.into_iter().chain(by_load(reports).iter().filter_map(Load::unequal_rounds)).collect()
+    let causes =
+        reports.iter().filter_map(|run| Some(format!("`{}`: {}.", run.load(), run.failure.as_ref()?)));
+    failed.into_iter().chain(causes).chain(by_load(reports).iter().filter_map(Load::unequal_rounds)).collect()
 }
 
 /// Lines on where results are from, and whether other programs have disturbed them; none if the results do not say it.
@@ -92,13 +104,15 @@ pub fn origin(reports: &[Report]) -> Vec<String> {
 /// A sentence on the disturbed ones of `runs`; `None` if there are none.
 #[must_use]
 pub fn disturbance(runs: &[&Report]) -> Option<String> {
-    let disturbed = runs.iter().filter(|run| run.is_disturbed());
-    let most = disturbed.clone().filter_map(|run| run.others_percent()).reduce(f64::max)?;
-    Some(format!(
-        "Steal time or other programs took up to {most:.0} % of the CPUs in {} of {} runs, which count too.",
-        disturbed.count(),
-        runs.len()
-    ))
+    let disturbed = Vec::from_iter(runs.iter().filter(|run| run.is_disturbed()).flat_map(|run| &run.origin));
+    let others = disturbed.iter().filter_map(|origin| origin.others_percent).fold(0.0, f64::max);
+    let paused_us = disturbed.iter().map(|origin| origin.oversleep_us).reduce(f64::max)?;
+    let what = if others >= origin::OTHERS_PERCENT_MAX {
+        format!("Steal time or other programs took up to {others:.0} % of the CPUs")
+    } else {
+        format!("The machine paused the load for up to {:.0} ms", paused_us / 1e3)
+    };
+    Some(format!("{what} in {} of {} runs, which count too.", disturbed.len(), runs.len()))
 }
 
 /// Shortens a name so that it fits into the name of a file. Names that differ stay different.

@@ -14,6 +14,7 @@
 
 pub mod codec;
 pub mod on_tokio;
+mod remote;
 #[cfg(test)]
 mod tests;
 pub mod tuned;
@@ -23,7 +24,7 @@ use std::env;
 use std::iter;
 use std::net::{Shutdown, TcpStream};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
-use std::thread;
+use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use anyhow::{Result, anyhow, ensure};
@@ -32,12 +33,14 @@ use raftring::raftpb::Message;
 use raftring::{Driver, Spin, Tls};
 use raftring_perf::credit::Wake;
 use raftring_perf::floor::link::{self, Wait};
+use raftring_perf::follow::{Place, Stop};
 use raftring_perf::inbox::Inbox;
 use raftring_perf::load::Load;
 use raftring_perf::message::member_id;
 use raftring_perf::meter::Meter;
 use raftring_perf::plan::{self, Host, Mode, Plan, Sending};
 use raftring_perf::player::Player;
+use raftring_perf::remote::{Remotes, Run};
 use raftring_perf::scratch::Scratch;
 use raftring_perf::{affinity, certificate, drive, rtt};
 use rustc_hash::FxHashMap;
@@ -56,10 +59,8 @@ pub const READ_BYTES: usize = 256 << 10;
 /// without credit meanwhile, and the two would take turns instead of working at the same time.
 const MESSAGES_MAX: usize = 128;
 
-/// No program sustains a load of so many messages per second to all followers without batching most of them.
-const SATURATING_RATE: u64 = 3_000_000;
-
 /// Plays over plain TCP, with a runtime that reads and writes.
+#[derive(Clone, Copy)]
 pub struct Tcp {
     /// The name in `RESULT impl=`.
     pub name: &'static str,
@@ -122,21 +123,23 @@ impl Player for Tcp {
         );
         ensure!(plan.leader_cores == 1, "{} has one leader core: leave --leader-cores out", self.name);
         let files = if plan.tls { Some(Scratch::new(&env::temp_dir())?) } else { None };
+        let remotes = Remotes::connect(&plan.remote)?;
         let tls = files.as_ref().map(|files| certificate::make(files.path())).transpose()?;
-        let poll_time = match plan.spin {
-            Spin::Never => None,
-            Spin::Adaptive(time) | Spin::Always(time) => Some(time),
-        };
-        let is_saturated = plan.pace.map_or(plan.mode == Mode::Push, |pace| {
-            pace.rate.saturating_mul(plan.followers as u64) >= SATURATING_RATE
-        });
+        remotes.start(self.name, plan, 0, tls.as_ref().map(certificate::read).transpose()?)?;
+        remotes.follow_meter(meter);
+        let (poll_time, is_saturated) = (poll_time(plan.spin), plan.is_batched());
         let share =
             |_| Share { tls: tls.clone(), driver: plan.driver, poll_time, is_saturated, ..Share::default() };
         let mut shares: Vec<Share> = plan.cores.iter().map(share).collect();
         let leader = Arc::new(Member::new(0, plan, meter, self.codec));
         let mut members = vec![Arc::clone(&leader)];
         let mut sockets = Vec::new();
-        for number in 1..=plan.followers {
+        for (number, address) in (1..).zip(remotes.addresses()?) {
+            let socket = remote::dial(address)?;
+            sockets.push(socket.try_clone()?);
+            shares[plan.leaders_core(number)].ends.push(End::new(socket, &leader, number)?);
+        }
+        for number in (1..=plan.followers).filter(|_| remotes.is_empty()) {
             let follower = Arc::new(Member::new(number, plan, meter, self.codec));
             let (near, far) = link::connect(Wait::Park)?;
             sockets.extend([near.try_clone()?, far.try_clone()?]);
@@ -159,10 +162,7 @@ impl Player for Tcp {
                 })),
             }
         }
-        for (share, &core) in iter::zip(shares, &plan.cores) {
-            let serve = self.serve;
-            threads.push(thread::spawn(move || affinity::pin(core).and_then(|()| serve(share))));
-        }
+        threads.extend(self.start_cores(shares, &plan.cores));
         if plan.mode == Mode::Rtt {
             leader.send_each(rtt::messages(&leader.circles.start()));
         }
@@ -171,7 +171,53 @@ impl Player for Tcp {
         // fails, and there is nothing left to do.
         sockets.iter().for_each(|socket| _ = socket.shutdown(Shutdown::Write));
         members.iter().filter_map(|member| member.inbox.as_ref()).for_each(Inbox::close);
-        threads.into_iter().try_for_each(|thread| thread.join().map_err(|_| anyhow!("a thread panicked"))?)
+        let finished = remotes.finish(meter);
+        if finished.is_err() {
+            // A follower that is cut off never closes its side.
+            sockets.iter().for_each(|socket| _ = socket.shutdown(Shutdown::Both));
+        }
+        let joined = join(threads);
+        finished.and(joined)
+    }
+
+    fn follow(&self, run: &Run, place: Place) -> Result<Stop> {
+        ensure!(run.certificate.is_none() || self.has_tls, "its {} is built without TLS", self.name);
+        remote::follow(*self, run, place)
+    }
+}
+
+impl Tcp {
+    fn start_cores(self, shares: Vec<Share>, cores: &[usize]) -> Vec<JoinHandle<Result<()>>> {
+        let start =
+            |(share, &core)| thread::spawn(move || affinity::pin(core).and_then(|()| (self.serve)(share)));
+        iter::zip(shares, cores).map(start).collect()
+    }
+}
+
+fn join(threads: Vec<JoinHandle<Result<()>>>) -> Result<()> {
+    threads.into_iter().try_for_each(|thread| thread.join().map_err(|_| anyhow!("a thread panicked"))?)
+}
+
+const fn poll_time(spin: Spin) -> Option<Duration> {
+    match spin {
+        Spin::Never => None,
+        Spin::Adaptive(time) | Spin::Always(time) => Some(time),
+    }
+}
+
+/// Processes messages here, or on a member's own thread, which gets them without their payloads being copied.
+fn receive(
+    messages: &mut [Message],
+    inbox: Option<&Inbox<Message>>,
+    owns: bool,
+    take: impl FnOnce(&[Message]),
+) {
+    match inbox {
+        Some(inbox) => inbox.put(messages.iter_mut().map(std::mem::take)),
+        None => take(messages),
+    }
+    if owns {
+        messages.iter_mut().for_each(|message| message.entries = Vec::new());
     }
 }
 
@@ -234,15 +280,8 @@ impl Member {
         messages.for_each(|message| self.send(std::slice::from_ref(message)));
     }
 
-    /// Processes messages here, or on its own thread, which gets them without their payloads being copied.
     fn receive(&self, messages: &mut [Message]) {
-        match &self.inbox {
-            Some(inbox) => inbox.put(messages.iter_mut().map(std::mem::take)),
-            None => self.take(messages),
-        }
-        if self.owns_received {
-            messages.iter_mut().for_each(|message| message.entries = Vec::new());
-        }
+        receive(messages, self.inbox.as_ref(), self.owns_received, |messages| self.take(messages));
     }
 
     fn take(&self, messages: &[Message]) {

@@ -28,6 +28,7 @@ fn allocations(send: Sending, receive: plan::Receive) -> [u64; 2] {
         entry_size: 64,
         entries_per_message: 1,
         window: plan::WINDOW,
+        proposal_window: None,
         pace: None,
         duration: Duration::from_secs(1),
         warmup: Duration::ZERO,

@@ -2,14 +2,16 @@
 
 pub mod screen;
 
+use std::collections::BTreeSet;
+
 use rustix::process::{Resource, getrlimit};
 
 use super::child;
 use super::page::plot::{self, TIME};
-use super::suite::{SATURATING_RATE, SINGLE_RATE};
+use super::suite::{Case, SATURATING_RATE};
 use super::sweep::{self, BUSY, IDLE, SHARE};
 use crate::engine::{self, PLAIN_BASELINES};
-use crate::results::ratio::RATIO_NOTE;
+use crate::results::ratio::digits;
 use crate::results::report::{OWN_NAME, Report};
 use crate::results::result_line::ResultLine;
 use crate::results::saved::{self, Load};
@@ -17,14 +19,21 @@ use crate::results::saved::{self, Load};
 /// The default baseline.
 const PLAIN_TCP: &str = "tcp-tokio";
 
-/// Beside the default baseline, this one has its own block, with a few of the loads.
-pub const TUNED_TCP: &str = "tcp-tuned";
+/// The second default baseline.
+const TUNED_TCP: &str = "tcp-tuned";
+
+/// The screen has room for so many baselines.
+const BASELINES_MAX: usize = 2;
 
 /// The points of the sweep that the overview measures.
 const FOLLOWERS: [usize; 3] = [3, 15, MANY];
 
 /// The followers of the histogram, and of the row with owned messages.
 const MANY: usize = 63;
+
+/// A run with a p99 has so many proposals, if that takes between these many seconds.
+const SAMPLES_MIN: f64 = 2_000.0;
+const LATENCY_SECONDS: (f64, f64) = (1.5, 10.0);
 
 const OWNED: &str = "--send owned --receive owned";
 
@@ -40,31 +49,52 @@ type Figure = (&'static str, fn(&ResultLine) -> Option<f64>);
 
 const PROPOSALS: Figure = ("", sweep::acked);
 const P50: Figure = (TIME, sweep::p50);
+const P99: Figure = (TIME, sweep::p99);
 const MESSAGES: Figure = ("", |r| Some(r.msgs_per_s));
 const BYTES: Figure = ("", |r| Some(r.bytes_per_s));
 
 /// A row of the summary: its label, the load that it measures, and the figure.
 type Question = (String, String, Figure);
 
-/// The blocks of the summary with their titles. The rates of the latencies refer to `paced_by`.
-fn questions(paced_by: &str) -> [(String, Vec<Question>); 6] {
-    let row = |label: &str, load: &str, figure| (label.to_owned(), load.to_owned(), figure);
-    let points = |rate, figure| {
-        FOLLOWERS.map(|count| (format!("{count} followers"), sweep::load(count, rate), figure)).to_vec()
+/// This row is below that of the p50, and names the rate of both.
+const P99_LABEL: &str = "p99";
+const LATENCY_TITLE: &str = "Time until a quorum acks, with entries of 64 bytes";
+const RATE_TITLE: &str = "Highest sustained rate: proposals/s that a quorum acks";
+
+/// The blocks of the first screen with their titles.
+fn first_questions() -> [(String, Vec<Question>); 2] {
+    let latencies = [(FOLLOWERS[0], "idle", IDLE), (FOLLOWERS[1], "idle", IDLE), (MANY, "busy", BUSY)];
+    let percentiles = |(count, state, rate)| {
+        let load = sweep::load(count, rate);
+        [(format!("p50, {count} followers, {state}"), load.clone(), P50), (P99_LABEL.to_owned(), load, P99)]
     };
     let mut rates = points(SATURATING_RATE, PROPOSALS);
-    let owned = |count| format!("{} {OWNED}", sweep::load(count, SATURATING_RATE));
-    rates.extend([
-        row(&format!("{MANY} followers, owned messages"), &owned(MANY), PROPOSALS),
-        row("15 followers, owned, 16 entries", &(owned(15) + " --entries-per-message 16"), PROPOSALS),
-    ]);
-    let mut latencies = points(IDLE, P50);
-    latencies.iter_mut().for_each(|(label, ..)| *label += ", idle");
-    latencies.push(row(&format!("{MANY} followers, busy"), &sweep::load(MANY, BUSY), P50));
+    rates.push((format!("{MANY} followers, owned messages"), owned(MANY), PROPOSALS));
+    [
+        (LATENCY_TITLE.to_owned(), latencies.into_iter().flat_map(percentiles).collect()),
+        (RATE_TITLE.to_owned(), rates),
+    ]
+}
+
+fn points(rate: &str, figure: Figure) -> Vec<Question> {
+    FOLLOWERS.map(|count| (format!("{count} followers"), sweep::load(count, rate), figure)).to_vec()
+}
+
+fn owned(followers: usize) -> String {
+    format!("{} {OWNED}", sweep::load(followers, SATURATING_RATE))
+}
+
+/// The blocks that `--details` adds. The rates of the latencies refer to `paced_by`.
+fn further_questions(paced_by: &str) -> [(String, Vec<Question>); 5] {
+    let row = |label: &str, load: &str, figure| (label.to_owned(), load.to_owned(), figure);
+    let quorums = vec![
+        row(&format!("p50, {MANY} followers, idle"), &sweep::load(MANY, IDLE), P50),
+        row("15 followers, 16 owned entries", &(owned(15) + " --entries-per-message 16"), PROPOSALS),
+    ];
     let engine = vec![
-        row("on tokio: requests/s, 8 clients", "engine --clients 8 --design task", MESSAGES),
-        row("a thread: requests/s, 8 clients", "engine --clients 8 --design thread", MESSAGES),
-        row("a thread: 1 client, p50", "engine --clients 1 --design thread", P50),
+        row("tokio: requests/s, 8 clients", "engine --clients 8 --design task", MESSAGES),
+        row("thread: requests/s, 8 clients", "engine --clients 8 --design thread", MESSAGES),
+        row("thread: 1 client, p50", "engine --clients 1 --design thread", P50),
         row("behind a channel: 8 clients", "engine --clients 8", MESSAGES),
         row("behind a channel: 64 clients", "engine --clients 64", MESSAGES),
         row("behind a channel: 1 client, p50", "engine --clients 1", P50),
@@ -76,56 +106,41 @@ fn questions(paced_by: &str) -> [(String, Vec<Question>); 6] {
     ];
     // The latency of a full window only reflects its size.
     let bulk = vec![
-        row("bytes/s, window of 64 appends", &format!("{BULK} --window 64"), BYTES),
-        row("bytes/s, window of 1,024 appends", &format!("{BULK} --window 1024"), BYTES),
+        row("bytes/s, window of 64", &format!("{BULK} --window 64"), BYTES),
+        row("bytes/s, window of 1,024", &format!("{BULK} --window 1024"), BYTES),
         row("p50 at 2,000 appends/s to each", &format!("{BULK} {BULK_RATE}"), P50),
     ];
     [
-        ("A server of three processes with single messages, on its own threads".to_owned(), engine),
-        (
-            "Highest sustained rate: proposals/s that a quorum acks, with entries of 64 bytes".to_owned(),
-            rates,
-        ),
+        ("Further quorums: latency, and proposals/s".to_owned(), quorums),
         (
             format!("Time until a quorum acks, p50, at {SHARE} of the highest rate of {paced_by}"),
             points(SHARE, P50),
         ),
-        (
-            "Time until a quorum acks, p50, and the utilisation by all members in % of one CPU".to_owned(),
-            latencies,
-        ),
+        ("A server of three processes with single messages, on its own threads".to_owned(), engine),
         ("Messages of 64 bytes".to_owned(), messages),
         ("Bulk replication: appends of 16 KiB to 16 followers".to_owned(), bulk),
     ]
 }
 
-fn tuned_questions() -> Vec<Question> {
-    let rate =
-        |count| (format!("proposals/s, {count} followers"), sweep::load(count, SATURATING_RATE), PROPOSALS);
-    let latency = (format!("p50, {MANY} followers, busy"), sweep::load(MANY, BUSY), P50);
-    vec![rate(FOLLOWERS[0]), rate(MANY), latency]
-}
-
-/// True for a load that [`TUNED_TCP`] runs beside another baseline.
-#[must_use]
-pub fn is_for_tuned(load: &str) -> bool {
-    tuned_questions().iter().any(|(_, tuned, _)| tuned == load)
-}
-
-/// The loads for raftring and its baselines, in the order of the rows. Only `--details` has those in which the programs
-/// differ by less than their rounds do.
+/// The loads for raftring and its baselines, in the order of the rows.
 pub fn loads(has_details: bool) -> impl Iterator<Item = String> {
-    let is_detail = |load: &str| load == sweep::load(FOLLOWERS[0], IDLE) || load.ends_with(BULK_RATE);
-    let all = questions("").into_iter().flat_map(|(_, rows)| rows).map(|(_, load, _)| load);
+    let further = further_questions("").into_iter().filter(move |_| has_details);
+    let all =
+        first_questions().into_iter().chain(further).flat_map(|(_, rows)| rows).map(|(_, load, _)| load);
     // Only saved results have the rows of an engine behind a channel, and those at a share of the highest rate.
-    let is_measured = |load: &str| {
+    let is_measured = |load: &String| {
         !load.ends_with(SHARE) && (!load.starts_with(engine::COMMAND) || load.contains("--design"))
     };
-    let with_probe = |load: String| {
-        let probe = load.ends_with(IDLE).then(|| load.replace(IDLE, SINGLE_RATE));
-        probe.into_iter().chain([load])
-    };
-    all.filter(move |load| is_measured(load) && (has_details || !is_detail(load))).flat_map(with_probe)
+    let with_probe =
+        |load: String| Case::new(&load, "").relative_rate().map(|(_, probe)| probe).into_iter().chain([load]);
+    let mut seen = BTreeSet::new();
+    all.filter(is_measured).flat_map(with_probe).filter(move |load| seen.insert(load.clone()))
+}
+
+/// The duration of a run at this many proposals a second, which is long enough for a p99.
+#[must_use]
+pub fn duration_at(rate: f64) -> String {
+    format!("{:.1}s", (SAMPLES_MIN / rate).clamp(LATENCY_SECONDS.0, LATENCY_SECONDS.1))
 }
 
 /// The load that this process has too few file descriptors for, and a line that says so.
@@ -148,7 +163,11 @@ pub fn floor(cores: usize) -> String {
 /// The name of a program for readers.
 #[must_use]
 pub fn title(program: &str) -> &str {
-    if program == PLAIN_TCP { "plain TCP" } else { program }
+    match program {
+        PLAIN_TCP => "plain TCP",
+        TUNED_TCP => "tuned TCP",
+        other => other,
+    }
 }
 
 /// Rows under a title.
@@ -165,15 +184,15 @@ pub struct Row {
     pub label: String,
     /// The median of each of [`Summary::programs`], and its CPU time per message.
     pub cells: Vec<[String; 2]>,
-    /// How raftring compares with the baseline, if there is one.
-    pub verdict: Option<String>,
+    /// How raftring compares with each baseline.
+    pub verdicts: Vec<String>,
 }
 
-/// raftring beside one baseline.
+/// raftring beside its baselines.
 pub struct Summary<'a> {
     /// All runs.
     pub loads: Vec<Load<'a>>,
-    /// raftring, and the baseline if there is one.
+    /// raftring, and up to two baselines.
     pub programs: Vec<&'a str>,
     paced_by: &'a str,
 }
@@ -183,25 +202,26 @@ impl<'a> Summary<'a> {
     #[must_use]
     pub fn new(reports: &'a [Report], rivals: &[&'a str]) -> Self {
         let paced_by = child::baseline(rivals);
-        let baseline = rivals.iter().copied().min_by_key(|name| *name != paced_by);
+        let mut baselines = rivals.to_vec();
+        baselines.sort_by_key(|name| (*name != paced_by, *name == child::RAFTHTTP));
+        baselines.truncate(BASELINES_MAX);
         Self {
             loads: saved::by_load(reports),
-            programs: [OWN_NAME].into_iter().chain(baseline).collect(),
+            programs: [OWN_NAME].into_iter().chain(baselines).collect(),
             paced_by,
         }
     }
 
-    /// The summary of saved results; `None` unless they have a highest rate of the overview, as a sweep also has.
+    /// The summary of saved results; `None` unless they have loads of a sweep, as the overview also has.
     #[must_use]
     pub fn of_saved(reports: &'a [Report]) -> Option<Self> {
-        let loads: Vec<String> = loads(true).collect();
         let is_rival = |run: &&Report| run.program() != OWN_NAME && !PLAIN_BASELINES.contains(&run.program());
-        let rivals = reports.iter().filter(is_rival).filter(|run| loads.contains(&run.load()));
-        let mut rivals = Vec::from_iter(rivals.map(Report::program));
-        rivals.sort_by_key(|name| *name == TUNED_TCP);
+        let runs = reports.iter().filter(is_rival).filter(|run| !run.load().starts_with("floor"));
+        let (mut rivals, mut seen) = (Vec::from_iter(runs.map(Report::program)), BTreeSet::new());
+        rivals.retain(|name| seen.insert(*name));
+        rivals.sort_by_key(|name| (*name != PLAIN_TCP, *name != TUNED_TCP));
         let summary = Self::new(reports, &rivals);
-        let has_rate = |count| !summary.runs(&sweep::load(count, SATURATING_RATE), OWN_NAME).is_empty();
-        FOLLOWERS.into_iter().any(has_rate).then_some(summary)
+        (!sweep::points(&summary.loads, OWN_NAME, sweep::HIGHEST_RATE).is_empty()).then_some(summary)
     }
 
     /// The titles of the columns.
@@ -210,61 +230,36 @@ impl<'a> Summary<'a> {
         Row {
             label: String::new(),
             cells: self.programs.iter().map(|program| [title(program), "CPU"].map(str::to_owned)).collect(),
-            verdict: (self.programs.len() > 1).then(|| "speed-up of raftring".to_owned()),
+            verdicts: self.programs[1..].iter().map(|program| format!("vs. {}", title(program))).collect(),
         }
     }
 
     /// The rows of all loads that have runs.
     #[must_use]
     pub fn blocks(&self) -> Vec<Block> {
-        let blocks = questions(title(self.paced_by)).into_iter().map(|(mut title, questions)| {
+        let all = first_questions().into_iter().chain(further_questions(title(self.paced_by)));
+        let blocks = all.map(|(mut title, questions)| {
             let floors: Vec<_> = questions.iter().filter_map(|question| self.floor(question)).collect();
             if !floors.is_empty() {
                 title += &format!(" (the floor, bare sockets without encoding: {})", floors.join(", "));
             }
-            Block {
-                title,
-                rows: questions
-                    .into_iter()
-                    .filter_map(|question| self.row(question, &self.programs))
-                    .collect(),
-            }
+            Block { title, rows: questions.into_iter().filter_map(|question| self.row(question)).collect() }
         });
-        blocks.chain(self.tuned_block()).filter(|block| !block.rows.is_empty()).collect()
-    }
-
-    fn tuned_block(&self) -> Option<Block> {
-        let has_runs = tuned_questions().iter().any(|(_, load, _)| !self.runs(load, TUNED_TCP).is_empty());
-        let rows =
-            tuned_questions().into_iter().filter_map(|question| self.row(question, &[OWN_NAME, TUNED_TCP]));
-        (has_runs && self.programs.get(1).is_some_and(|baseline| *baseline != TUNED_TCP)).then(|| Block {
-            title:
-                "Beside tuned TCP, in the baseline's column: fixed-width encoding, ordered writes and polling"
-                    .to_owned(),
-            rows: rows.collect(),
-        })
+        blocks.filter(|block| !block.rows.is_empty()).collect()
     }
 
     /// Lines that explain the rows.
     #[must_use]
-    pub fn notes(&self) -> Vec<&'static str> {
-        let notes = [
-            (
-                true,
-                "Members use loopback and no disk; only the server has 3 processes. CPU is per request or message.",
-            ),
-            (
-                true,
-                "Other rows use the zero-copy calls. raft-rs needs owned messages, and batches their entries.",
-            ),
-            (
-                self.programs.contains(&PLAIN_TCP),
-                "Plain TCP: batches of prost messages on tokio, whose idle threads sleep while raftring's poll.",
-            ),
-            (self.programs.len() > 1, RATIO_NOTE),
-            (self.loads.iter().any(|load| !load.warnings().is_empty()), sweep::DISTURBED_NOTE),
-        ];
-        notes.into_iter().filter_map(|(applies, note)| applies.then_some(note)).collect()
+    pub fn notes(&self) -> Vec<String> {
+        let mut marks = Vec::new();
+        if self.programs.len() > 1 {
+            marks.push("vs. is raftring's speed-up: median [range of rounds]; ~ is unclear.");
+        }
+        if self.loads.iter().flat_map(|load| &load.programs).any(|(_, runs)| !sweep::mark(runs).is_empty()) {
+            marks.push("* has disturbed runs.");
+        }
+        let notes = [sweep::note(&self.loads, title(self.paced_by)), marks.join(" ")];
+        notes.into_iter().filter(|note| !note.is_empty()).collect()
     }
 
     /// The title of the histogram, and the runs of each of [`Self::programs`].
@@ -277,18 +272,22 @@ impl<'a> Summary<'a> {
         (format!("Time until a quorum of {MANY} followers acks, % of proposals{leader}"), runs.collect())
     }
 
-    /// The runs in the column of `program`. The load `engine` has its own baseline.
+    /// The runs in the column of `program`. The load `engine` has its own baseline, in the first column after raftring's.
     fn runs(&self, load: &str, program: &str) -> &[&'a Report] {
-        let program = engine::plain_baseline(load).filter(|_| program != OWN_NAME).unwrap_or(program);
+        let program = engine::plain_baseline(load)
+            .filter(|_| self.programs.get(1) == Some(&program))
+            .unwrap_or(program);
         self.loads.iter().find(|it| it.name == load).map_or(&[], |load| load.runs(program))
     }
 
-    fn row(&self, (mut label, load, figure): Question, programs: &[&str]) -> Option<Row> {
-        let runs: Vec<_> = programs.iter().map(|program| self.runs(&load, program)).collect();
+    fn row(&self, (mut label, load, figure): Question) -> Option<Row> {
+        let runs: Vec<_> = self.programs.iter().map(|program| self.runs(&load, program)).collect();
         let first = runs.iter().find(|runs| !runs.is_empty())?;
         let shows_utilisation = [IDLE, BUSY].iter().any(|rate| load.ends_with(rate));
         match saved::median(first, |r| Some(r.proposals?.rate)).map(plot::short) {
-            Some(rate) if shows_utilisation => label += &format!(", {rate}/s"),
+            Some(rate) if shows_utilisation && label == P99_LABEL => {
+                label += &format!(", at {rate} proposals/s")
+            }
             Some(rate) if load.ends_with(SHARE) => label += &format!(", {rate} proposals/s"),
             _ => {}
         }
@@ -302,7 +301,7 @@ impl<'a> Summary<'a> {
         Some(Row {
             label,
             cells: runs.iter().map(cell).collect(),
-            verdict: runs[..].try_into().ok().map(|runs| verdict(runs, figure)),
+            verdicts: runs[1..].iter().map(|baseline| verdict([runs[0], baseline], figure)).collect(),
         })
     }
 
@@ -328,10 +327,16 @@ fn verdict(runs: [&[&Report]; 2], (unit, figure): Figure) -> String {
     // A dropped message has no latency, so the program that drops would look faster.
     let drops = |runs: &&[&Report]| saved::median(runs, |r| Some(r.dropped as f64)) > Some(0.0);
     match saved::ratio(dividend, divisor, figure).filter(|ratio| ratio.0.min > 0.0) {
-        None => "unranked: no result".to_owned(),
-        Some(_) if unit == TIME && runs.iter().any(drops) => "unranked: dropped messages".to_owned(),
-        Some(ratio) if !ratio.is_ranked() => ratio.to_string(),
-        Some(ratio) => format!("{ratio} {}", if ratio.0.median > 1.0 { "faster" } else { "slower" }),
+        None => "-".to_owned(),
+        Some(_) if unit == TIME && runs.iter().any(drops) => "dropped messages".to_owned(),
+        Some(ratio) => {
+            format!(
+                "{}{} [{}]",
+                if ratio.is_ranked() { "" } else { "~" },
+                digits(ratio.0.median),
+                ratio.range()
+            )
+        }
     }
 }
 
@@ -343,7 +348,7 @@ pub(crate) mod tests {
     use crate::results::saved::tests::runs;
 
     /// Runs in which every rate is one of `values`, and the p50 is as many nanoseconds.
-    fn measured(program: &str, load: &str, values: &[u32]) -> Vec<Report> {
+    pub(crate) fn measured(program: &str, load: &str, values: &[u32]) -> Vec<Report> {
         let mut all = runs(program, load, values);
         for Report { result, histogram_us, .. } in &mut all {
             let value = result.msgs_per_s;
@@ -386,14 +391,14 @@ pub(crate) mod tests {
     fn a_row_is_ranked_only_if_all_rounds_agree() {
         let of = |figure, own: &[u32], baseline: &[u32]| verdict_of(figure, own, baseline, |_| ());
         let (low, high) = ([100, 100, 100, 200, 400], [125, 200, 200, 400, 800]);
-        assert_eq!(of(P50, &low, &high), "2.00 x [1.25..2.00] faster");
-        assert_eq!(of(PROPOSALS, &low, &high), "0.50 x [0.50..0.80] slower");
-        assert_eq!(of(P50, &low, &[200; 5]), "2.00 x [0.50..2.00] unclear");
-        assert_eq!(of(P50, &low, &high[..4]), "unranked: no result");
-        assert_eq!(of(P50, &low[..4], &high[..4]), "2.00 x [1.25..2.00] unclear");
-        assert_eq!(of(P50, &low, &[]), "unranked: no result");
+        assert_eq!(of(P50, &low, &high), "2.00 [1.25..2.00]");
+        assert_eq!(of(PROPOSALS, &low, &high), "0.50 [0.50..0.80]");
+        assert_eq!(of(P50, &low, &[200; 5]), "~2.00 [0.50..2.00]");
+        assert_eq!(of(P50, &low, &high[..4]), "-");
+        assert_eq!(of(P50, &low[..4], &high[..4]), "~2.00 [1.25..2.00]");
+        assert_eq!(of(P50, &low, &[]), "-");
         for (own, baseline) in [(100, 0), (0, 100), (0, 0)] {
-            assert_eq!(of(PROPOSALS, &[own; 5], &[baseline; 5]), "unranked: no result");
+            assert_eq!(of(PROPOSALS, &[own; 5], &[baseline; 5]), "-");
         }
     }
 
@@ -402,10 +407,9 @@ pub(crate) mod tests {
         let of = |figure, change| verdict_of(figure, &[100; 5], &[200; 5], change);
         let disturb =
             |run: &mut Report| run.origin = Some(Origin { others_percent: Some(60.0), ..Origin::default() });
-        assert!(of(P50, disturb).ends_with("faster"));
-        assert_eq!(of(P50, |run| run.result.dropped = 5), "unranked: dropped messages");
-        // Past saturation, most proposals are never sent.
-        assert!(of(PROPOSALS, |run| run.result.dropped = 5).ends_with("slower"));
+        assert!(of(P50, disturb).starts_with("2.00"));
+        assert_eq!(of(P50, |run| run.result.dropped = 5), "dropped messages");
+        assert!(of(PROPOSALS, |run| run.result.dropped = 5).starts_with("0.50"));
     }
 
     #[test]
@@ -428,12 +432,13 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn details_add_two_latencies_and_each_relative_rate_follows_its_probe() {
-        let [plain, all] = [false, true].map(|has_details| loads(has_details).collect::<Vec<_>>());
-        assert_eq!(all.len() - plain.len(), 3, "one of them has a probe");
-        for (at, load) in plain.iter().enumerate() {
-            let relative = crate::compare::suite::Case::new(load, "").relative_rate();
-            assert!(relative.is_none_or(|(_, probe)| plain[..at].contains(&probe)), "{load}");
+    fn each_relative_rate_follows_its_probe_and_has_enough_samples() {
+        assert_eq!([duration_at(500.0), duration_at(1e5)], ["4.0s", "1.5s"]);
+        let all = Vec::from_iter(loads(true));
+        assert!(all.starts_with(&Vec::from_iter(loads(false))));
+        for (at, load) in all.iter().enumerate() {
+            let relative = Case::new(load, "").relative_rate();
+            assert!(relative.is_none_or(|(_, probe)| all[..at].contains(&probe)), "{load}");
         }
     }
 

@@ -11,7 +11,7 @@ use anyhow::Result;
 
 use super::overview::Summary;
 use super::table::{self, median_run};
-use super::{child, sweep};
+use super::{child, cores, suite, sweep};
 use crate::cli::ReportArgs;
 use crate::output::{self, Output};
 use crate::results::ratio::RATIO_NOTE;
@@ -26,6 +26,8 @@ const STYLE: &str = include_str!("style.css");
 /// The name of the baselines' loads, which are listed behind all others.
 const FLOOR: &str = "floor";
 
+const SATURATED: &str = "--rate max";
+
 /// A family of fewer loads has no plots of its own.
 const FAMILY_MIN: usize = 3;
 
@@ -34,9 +36,9 @@ type Figure = (&'static str, &'static str, fn(&ResultLine) -> Option<f64>);
 
 const MESSAGES: Figure = ("Messages/s", "", |r| Some(r.msgs_per_s));
 const ANSWERED: Figure = ("Proposals/s acked", "", sweep::acked);
-const CPU: Figure = ("CPU time per message", TIME, |r| Some(r.cpu_ns_per_msg));
+const CPU: Figure = ("CPU time per message", TIME, |r| Some(r.all_cpu_ns_per_msg()));
 const P50: Figure = ("Latency, p50", TIME, sweep::p50);
-const P99: Figure = ("Latency, p99", TIME, |r| r.p99_us.map(ns));
+const P99: Figure = ("Latency, p99", TIME, sweep::p99);
 
 /// Loads that differ only in one flag: its name, its value, and the figures that are plotted against it.
 type Family = (Figure, &'static [Figure]);
@@ -81,6 +83,8 @@ pub fn print_place(out: &mut impl Write, path: &Path) -> Result<()> {
 
 fn render(reports: &[Report], title: &str) -> String {
     let mut loads = saved::by_load(reports);
+    let all = Vec::from_iter(loads.iter().map(|load| load.name.clone()));
+    loads.retain(|load| !suite::is_cost_probe(&load.name, all.iter().map(String::as_str)));
     loads.sort_by_key(|load| load.name.starts_with(FLOOR));
     let names = Names::of(&loads);
     let title = escape(title);
@@ -101,8 +105,9 @@ fn render(reports: &[Report], title: &str) -> String {
     page += &format!(
         "<p class=\"note\">Medians of all runs of a load; the line on a bar is their range. Check the ratios under \
          \"Figures and flags\" before you compare two curves. {RATIO_NOTE} Histograms have all runs, plots over time the one \
-         with the median p50. CPU time is that of the whole process.</p>\n"
+         with the median p50. CPU time is that of all members.</p>\n"
     );
+    page += &speed_ups(&loads, &names);
     for family in FAMILIES {
         page += &families(&loads, family, &names);
     }
@@ -157,6 +162,9 @@ impl Names {
 /// One load: its main figures, the distribution of its latencies, and what happened when.
 fn section(load: &Load<'_>, names: &Names) -> String {
     let (figures, latency) = match load.name.split(' ').next() {
+        Some("load") if load.name.contains(SATURATED) => {
+            ([ANSWERED, CPU], "in a full window, so it only reflects the window")
+        }
         Some("load") => ([P50, CPU], "until a quorum has acked"),
         Some("engine") => ([MESSAGES, P50], "of a request"),
         Some("rtt") => ([P50, MESSAGES], "of a round trip"),
@@ -301,7 +309,9 @@ fn row(name: &str, cells: impl Iterator<Item = String>) -> String {
 fn families(loads: &[Load<'_>], family: Family, names: &Names) -> String {
     let ((flag, unit, across), figures) = family;
     let mut sets: BTreeMap<String, Vec<(f64, &Load<'_>)>> = BTreeMap::new();
-    for load in loads.iter().filter(|load| !load.name.starts_with(FLOOR)) {
+    let has_place =
+        |load: &&Load<'_>| !(load.name.starts_with(FLOOR) || flag == "rate" && load.name.contains(SATURATED));
+    for load in loads.iter().filter(has_place) {
         let Some(x) = saved::median(&load.programs[0].1, across) else { continue };
         sets.entry(without(flag, &load.name)).or_default().push((x, load));
     }
@@ -314,7 +324,9 @@ fn families(loads: &[Load<'_>], family: Family, names: &Names) -> String {
         html += &(names.legend(programs().map(|name| (&**name, &**name))) + "<div class=\"plots\">");
         let values = set.iter().map(|(x, _)| *x);
         let x = Axis::log(unit, values.clone()).at(values);
-        for (title, unit, figure) in figures {
+        // At a given rate, the messages only follow from the followers.
+        let is_paced = flag == "followers" && name.starts_with("load") && !name.contains(SATURATED);
+        for (title, unit, figure) in if is_paced { &[P50, P99, CPU] } else { figures } {
             let line = |program: &String| {
                 let points =
                     set.iter().filter_map(|(x, load)| Some((*x, saved::median(load.runs(program), figure)?)));
@@ -325,6 +337,32 @@ fn families(loads: &[Load<'_>], family: Family, names: &Names) -> String {
             let y = if flag == "rate" { Axis::log(unit, ys(&lines)) } else { Axis::linear(unit, ys(&lines)) };
             html += &draw(title, &x, y, &lines);
         }
+        html += "</div></section>\n";
+    }
+    html
+}
+
+/// Plots of the speed-up by the leader's cores, beside a linear one.
+fn speed_ups(loads: &[Load<'_>], names: &Names) -> String {
+    let mut html = String::new();
+    for (name, steps) in cores::series(loads) {
+        let line = |style, y: &dyn Fn(&cores::Step<'_>) -> Option<f64>| {
+            names.line(
+                OWN_NAME,
+                style,
+                steps.iter().filter_map(|step| Some((step.cores as f64, y(step)?))).collect(),
+            )
+        };
+        let speed_up =
+            [line("", &|step| Some(step.speed_up?.0.median)), line("thin", &|step| Some(step.cores as f64))];
+        let rate = [line("", &|step| saved::median(step.runs, sweep::acked))];
+        let x = Axis::linear("cores of the leader", xs(&rate)).at(steps.iter().map(|step| step.cores as f64));
+        html += &format!(
+            "<section><h2><code>{}</code> by the leader's cores</h2>\n<div class=\"plots\">",
+            escape(name)
+        );
+        html += &draw("Speed-up; the dotted line is linear", &x, Axis::linear("", ys(&speed_up)), &speed_up);
+        html += &draw(ANSWERED.0, &x, Axis::linear("", ys(&rate)), &rate);
         html += "</div></section>\n";
     }
     html
@@ -392,11 +430,12 @@ mod tests {
     fn a_page_of_an_overview_begins_with_its_table_and_plots() {
         let page = render(&crate::compare::overview::tests::overview("<b>"), "overview");
         let (top, _) = page.split_once("<section>").expect("each load has a section");
-        let row = "63 followers, owned messages</th><td>200 k</td><td>3.80 us</td><td>100 k</td><td>3.80 us</td><td>2.00 x";
+        let row = "63 followers, owned messages</th><td>200 k</td><td>3.80 us</td><td>100 k</td><td>3.80 us</td><td>2.00 [";
         assert!(top.contains(row) && top.contains("<th>&lt;b&gt;</th><th>CPU</th>"), "{top}");
         // Three points of two programs in two plots, and a histogram.
         assert_eq!(["<figure", "<circle", " area\""].map(|part| top.matches(part).count()), [3, 12, 2]);
         assert!(!page.contains("<b>") && !page.contains("NaN"));
+        assert!(!page.contains("--rate 200<") && !page.contains("by rate"), "it has no probes");
     }
 
     #[test]

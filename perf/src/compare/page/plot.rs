@@ -2,6 +2,8 @@
 //!
 //! Places across are percentages, so a plot takes any width while its text keeps its size. Labels of axes are in the margins.
 
+pub use crate::quantity::{short, show as value};
+
 /// The height of a plot of lines, in pixels.
 const HEIGHT: f64 = 180.0;
 
@@ -35,31 +37,6 @@ pub fn escape(text: &str) -> String {
         }
     }
     escaped
-}
-
-/// A number with three digits and a decimal prefix: `16.5 M`.
-#[must_use]
-pub fn short(value: f64) -> String {
-    let (scaled, prefix) = match value.abs() {
-        size if size >= 1e9 => (value / 1e9, " G"),
-        size if size >= 1e6 => (value / 1e6, " M"),
-        size if size >= 1e3 => (value / 1e3, " k"),
-        _ => (value, ""),
-    };
-    let digits = match scaled.abs() {
-        size if size >= 100.0 || size.fract() == 0.0 => 0,
-        size if size >= 10.0 => 1,
-        _ => 2,
-    };
-    format!("{scaled:.digits$}{prefix}")
-}
-
-/// A value as text: nanoseconds in the unit that fits if `is_time`, otherwise as [`short`] has it.
-#[must_use]
-pub fn value(value: f64, is_time: bool) -> String {
-    let units = [(1e9, "s"), (1e6, "ms"), (1e3, "us"), (1.0, "ns")];
-    let (scale, unit) = units.into_iter().find(|(scale, _)| value >= *scale).unwrap_or(units[3]);
-    if is_time && value > 0.0 { format!("{} {unit}", short(value / scale)) } else { short(value) }
 }
 
 /// The label of an axis of nanoseconds. Its ticks name their units.

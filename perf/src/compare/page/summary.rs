@@ -17,11 +17,14 @@ pub(super) fn render(summary: &Summary<'_>, names: &Names) -> String {
 
 fn table(summary: &Summary<'_>) -> String {
     let cells = |tag: &str, row: &Row| {
-        let texts = row.cells.iter().flatten().chain(&row.verdict);
+        let texts = row.cells.iter().flatten().chain(&row.verdicts);
         texts.map(|text| format!("<{tag}>{}</{tag}>", escape(text))).collect::<String>()
     };
+    if summary.blocks().is_empty() {
+        return String::new();
+    }
     let head = summary.head();
-    let columns = 1 + 2 * head.cells.len() + usize::from(head.verdict.is_some());
+    let columns = 1 + 2 * head.cells.len() + head.verdicts.len();
     let mut html = format!("<table><tr><td></td>{}</tr>\n", cells("th", &head));
     for block in summary.blocks() {
         html += &format!("<tr><th colspan=\"{columns}\">{}</th></tr>\n", escape(&block.title));
@@ -35,7 +38,7 @@ fn table(summary: &Summary<'_>) -> String {
 
 fn plots(summary: &Summary<'_>, names: &Names) -> String {
     let mut html = String::new();
-    for panel in [sweep::HIGHEST_RATE, sweep::P50, sweep::SAVED_P50] {
+    for panel in [sweep::P50, sweep::BUSY_P50, sweep::SAVED_P50, sweep::HIGHEST_RATE] {
         let line = |program: &&str| {
             let points = sweep::points(&summary.loads, program, panel);
             names.line(program, "", points.iter().map(|(x, y)| (*x, y.median)).collect())
@@ -44,6 +47,9 @@ fn plots(summary: &Summary<'_>, names: &Names) -> String {
         let mut followers: Vec<f64> = xs(&lines).collect();
         followers.sort_by(f64::total_cmp);
         followers.dedup();
+        if followers.len() < 2 {
+            continue;
+        }
         let x = Axis::log("followers", xs(&lines)).at(followers.into_iter());
         html += &draw(panel.0, &x, Axis::log(panel.1, ys(&lines)), &lines);
     }
