@@ -218,6 +218,7 @@ compare_libraries() {
     exec "$program" member --build "$profile" "$@"
 }
 
+case ${1-} in -h | --help) sed -n '2,/^[^#]/s/^# \{0,1\}//p' "$0" ;; esac
 if [ "${1-}" = member ]; then
     shift
     compare_libraries "$@"
@@ -248,7 +249,7 @@ for argument; do
     fi
 done
 [ -z "$flag" ] || set -- "$@" --rival
-if [ -z "$rivals" ]; then
+if [ -z "$rivals" ] && ! has --help; then
     case ${1-} in
     --quick) rivals=go-rafthttp ;;
     --rivals | figures | goals) rivals=go-rafthttp${IFS}tcp-tokio${IFS}tcp-monoio${IFS}tonic ;;

@@ -11,9 +11,9 @@ use raftring::{CoresConfig, Driver, Spin};
 
 use crate::affinity::{self, Cpus};
 use crate::engine::EngineArgs;
+pub use crate::followers::Followers;
+use crate::followers::{FOLLOWERS_MAX, Ports};
 use crate::measure::floor::link::Wait;
-pub use crate::measure::followers::Followers;
-use crate::measure::followers::{FOLLOWERS_MAX, Ports};
 use crate::measure::plan::{Host, Mode, PROPOSALS_PER_CALL, Pace, Plan, RATE_MAX, Receive, Sending, WINDOW};
 use crate::member::MemberArgs;
 use crate::member::spread::SpreadArgs;

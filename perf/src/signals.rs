@@ -10,6 +10,8 @@ use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::flag::{register_conditional_shutdown, register_usize};
 use signal_hook::low_level::emulate_default_handler;
 
+use crate::output::complain;
+
 /// A long wait calls [`check`] at this interval.
 pub(crate) const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -47,11 +49,17 @@ pub fn deferring(command: impl FnOnce() -> Result<()>) -> Result<()> {
     }
     ENDS_AT_ONCE.store(false, Ordering::SeqCst);
     let outcome = command();
-    match CAUGHT.load(Ordering::Relaxed) as i32 {
-        0 => outcome,
-        signal if process::id() == 1 => process::exit(128 + signal),
-        signal => Ok(emulate_default_handler(signal)?),
+    let signal = CAUGHT.load(Ordering::Relaxed) as i32;
+    if signal == 0 {
+        return outcome;
     }
+    if let Err(error) = outcome {
+        complain("raftring-perf", format_args!("{error:#}"));
+    }
+    if process::id() == 1 {
+        process::exit(128 + signal);
+    }
+    Ok(emulate_default_handler(signal)?)
 }
 
 /// Fails if a signal has been deferred.

@@ -14,6 +14,8 @@ use crate::results::saved::{self, Load};
 /// The followers of a run without `--followers`.
 pub(super) const FOLLOWERS: usize = 255;
 
+pub(super) const NOTE: &str = "Followers in the leader's process need CPUs too, so a speed-up takes at least four, or remote followers.";
+
 const FLAG: &str = " --leader-cores ";
 
 /// The loads with 1, 2, 4 and more of so many CPUs. Followers in this process keep half of them, unless that leaves only one load.
@@ -56,10 +58,7 @@ pub(super) fn print(out: &mut impl Write, reports: &[Report]) -> Result<()> {
             writeln!(out, "  {cores:>14}  {rate:>11}{speed_up}")?;
         }
     }
-    Ok(writeln!(
-        out,
-        "{RATIO_NOTE}\nFollowers in the leader's process need CPUs too: those of --cores that the leader leaves."
-    )?)
+    Ok(writeln!(out, "{RATIO_NOTE}\n{NOTE}")?)
 }
 
 #[cfg(test)]

@@ -22,9 +22,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 
 use crate::cli::{CompareArgs, Suite};
+use crate::control;
 use crate::engine::{BASELINES, PLAIN_BASELINES};
-use crate::measure::followers::Ports;
-use crate::measure::remote;
+use crate::followers::Ports;
 use crate::output::Output;
 use crate::progress::Progress;
 use crate::results::report::{self, Report, RunName};
@@ -55,7 +55,7 @@ fn compare(args: &CompareArgs, progress: &Progress) -> Result<()> {
     if args.turns.rivals.is_empty() && !has_own_ratios && !comparison.cases.iter().all(Case::is_engine) {
         writeln!(out, "no --rival given: no ratios are printed")?;
     }
-    remote::wait_for(&comparison.processes(), FOLLOWERS_WAIT_MAX)?;
+    control::wait_for(&comparison.processes(), FOLLOWERS_WAIT_MAX)?;
     let measured = comparison.measure();
     progress.clear();
     // What cannot be saved is printed nevertheless.
@@ -197,8 +197,10 @@ impl<'a> Comparison<'a> {
             let (folder, cores) = (self.args.turns.folder(round), &self.args.turns.cores);
             let run = |case: Case| runs.undisturbed(|| self.programs[program].run(&case, &folder, cores));
             let reports = self.with_rate(case).and_then(run);
-            signals::check()?;
             let has_failed = reports.is_err();
+            if has_failed {
+                signals::check()?;
+            }
             match reports {
                 Ok(reports) => {
                     for report in reports {
@@ -229,8 +231,9 @@ impl<'a> Comparison<'a> {
             }
             // A comparison that is interrupted leaves what it has measured. An error is reported by the last save.
             let _ = self.save();
+            signals::check()?;
             if has_failed {
-                remote::wait_for(&self.processes(), remote::LATE_MAX)?;
+                control::wait_for(&self.processes(), control::LATE_MAX)?;
             }
             if self.args.suite == Suite::Tls && turns.get(done + 1).is_none_or(|next| next.0 != round) {
                 self.cipher.extend(tls::cipher_speed());

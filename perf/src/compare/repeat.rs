@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 
 use crate::results::report::Report;
+use crate::signals;
 
 /// Runs with more steal time than this part of their duration are repeated: 2 % on each of two CPUs. It can slow a load
 /// several times as much, because the two wait for each other.
@@ -53,7 +54,10 @@ impl Runs {
             if best.0 < 1.0 || self.all >= 2 * self.counted + RUNS_MAX {
                 break;
             }
-            let next = attempt()?;
+            let next = match attempt() {
+                Err(_) if signals::check().is_err() => break,
+                next => next?,
+            };
             self.all += 1;
             if next.0 < best.0 {
                 best = next;

@@ -5,7 +5,7 @@ use anyhow::{Result, ensure};
 use super::{cores, goals, overview, sweep, tls};
 use crate::cli::{CompareArgs, Suite};
 use crate::engine;
-use crate::measure::followers::{Followers, Ports};
+use crate::followers::{Followers, Ports};
 use crate::results::saved::short_name;
 
 /// With this, `load` measures the highest rate that a program sustains.

@@ -67,7 +67,7 @@ pub(super) fn loads(followers: usize) -> [String; 4] {
 }
 
 /// The numbers of followers that have loads of a sweep, in ascending order.
-fn counts(loads: &[Load<'_>]) -> Vec<usize> {
+pub(super) fn counts(loads: &[Load<'_>]) -> Vec<usize> {
     let count = |it: &Load<'_>| {
         let (count, rate) = it.name.strip_prefix("load --followers ")?.split_once(" --rate ")?;
         count.parse().ok().filter(|_| [SATURATING_RATE, IDLE, BUSY, SHARE].contains(&rate))
@@ -166,7 +166,7 @@ pub fn print(out: &mut impl Write, reports: &[Report], programs: &[&str], baseli
             print_row(out, "", ratios.map(|ratio| ratio.map_or(String::new(), Ratio::range)))?;
         }
     }
-    writeln!(out, "{RATIO_NOTE}\n~ is unclear. {DISTURBED_NOTE}")?;
+    writeln!(out, "{RATIO_NOTE}\n~ is unclear. {DISTURBED_NOTE} - has too few samples.")?;
     Ok(writeln!(out, "{}", note(&loads, baseline))?)
 }
 

@@ -17,11 +17,12 @@ use socket2::{SockRef, TcpKeepalive};
 
 use crate::affinity;
 use crate::cli::FollowArgs;
+use crate::control::{Reply, Request, receive_line, send_line};
+use crate::followers::Ports;
 use crate::measure::clock::cpu_ns;
-use crate::measure::followers::Ports;
 use crate::measure::player::{Player, allow_descriptors};
 use crate::measure::raftring_player::Raftring;
-use crate::measure::remote::{Reply, Request, Run, receive_line, send_line};
+use crate::measure::remote::Run;
 use crate::output::{Output, complain};
 
 /// How long a client may take to say what it wants. Others wait meanwhile.

@@ -23,7 +23,6 @@ pub mod disturbance;
 pub mod drive;
 pub mod floor;
 pub mod follow;
-pub mod followers;
 pub mod inbox;
 pub mod load;
 pub mod message;

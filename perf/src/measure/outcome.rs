@@ -6,9 +6,9 @@ use std::path::Path;
 use anyhow::Result;
 use hdrhistogram::Histogram;
 
-use super::followers::Ports;
 use super::meter::{Outcome, Writes, histogram};
 use super::plan::Plan;
+use crate::followers::Ports;
 use crate::machine;
 use crate::results::rates::ANSWERED_MIN;
 use crate::results::report::{self, AnswersReport, BUCKETS_PER_DOUBLING, Report, print_percentiles};

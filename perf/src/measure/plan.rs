@@ -7,7 +7,7 @@ use anyhow::{Result, ensure};
 use raftring::{Driver, Spin};
 use serde::{Deserialize, Serialize};
 
-use crate::measure::followers::{FOLLOWERS_MAX, Ports};
+use crate::followers::{FOLLOWERS_MAX, Ports};
 pub use crate::results::result_line::RATE_MAX;
 pub use crate::results::saved::short_name;
 

@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 use std::env;
 use std::future::Future;
-use std::net::IpAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, channel};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -16,6 +16,7 @@ use raftring::{
     Config, Cores, CoresConfig, Listen, MemberId, Origin, Placement, Raft, Signal, SnapshotStatus, Tls,
     Transport, Via,
 };
+use socket2::{Domain, Socket, Type};
 
 use crate::measure::batch::Batch;
 use crate::measure::black_hole::BlackHole;
@@ -117,7 +118,7 @@ impl Cluster {
         let hole = if plan.black_hole { Some(BlackHole::open(plan.followers + 1)?) } else { None };
         let files = if plan.tls { Some(Scratch::new(&env::temp_dir())?) } else { None };
         let remotes = Remotes::connect(&plan.remote)?;
-        let (hosts, address) = (remotes.hosts()?, remotes.listen_on()?);
+        let hosts = remotes.hosts()?;
         let tls = files.as_ref().map(|files| certificate::make_for(files.path(), hosts)).transpose()?;
         let certificate = tls.as_ref().map(certificate::read).transpose()?;
         let here = if remotes.is_empty() { plan.followers } else { 0 };
@@ -135,7 +136,7 @@ impl Cluster {
                 connected: AtomicBool::new(false),
                 hole: hole.as_ref().map_or(0, |hole| hole.id),
             });
-            let mut config = config_of(plan, number, address, tls.clone());
+            let mut config = config_of(plan, number, tls.clone());
             config.observer = causes.observer();
             let transport = Transport::start(config, &cores, Arc::clone(&member) as Arc<dyn Raft>)?;
             ensure!(member.transport.set(transport).is_ok(), "a member has one transport");
@@ -213,7 +214,10 @@ impl Cluster {
     /// directions work.
     fn connect_remotes(&self) -> Result<()> {
         let (plan, leader) = (&self.plan, self.members[0].transport());
-        let port = leader.local_addr().context("the leader does not listen")?.port();
+        // Followers dial this port until the leader has linked them.
+        let refusing = Socket::new(Domain::IPV4, Type::STREAM, None)?;
+        refusing.bind(&SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)).into())?;
+        let port = refusing.local_addr()?.as_socket().context("it has a port")?.port();
         self.remotes.start(Raftring.name(), plan, port, self.certificate.clone())?;
         self.remotes.follow_meter(&self.meter);
         let scheme = if plan.tls { "https" } else { "http" };
@@ -364,13 +368,16 @@ fn cores_config_of(plan: &Plan) -> CoresConfig {
     config
 }
 
-fn config_of(plan: &Plan, number: usize, address: IpAddr, tls: Option<Tls>) -> Config {
+fn config_of(plan: &Plan, number: usize, tls: Option<Tls>) -> Config {
     let mut config = Config::new(member_id(number), CLUSTER);
-    config.listen = Listen::Address((address, 0).into());
+    // A remote follower that reached the leader would bypass a relay at its own address, which the baselines pass.
+    if plan.remote.is_empty() {
+        config.listen = Listen::Address((Ipv4Addr::LOCALHOST, 0).into());
+    }
     // All members connect from one address at the same time.
     config.handshakes_per_address_max = config.handshakes_max;
     config.placement = Placement::Core(plan.core_of(number));
-    (config.listen_tls, config.tls) = (plan.tls, tls);
+    (config.listen_tls, config.tls) = (plan.tls && plan.remote.is_empty(), tls);
     let window = plan.proposal_window.unwrap_or(plan.window);
     config.lane_messages_max = config.lane_messages_max.max(window).min(LANE_MESSAGES_MAX);
     config.lane_bytes_max = config.lane_bytes_max.max(window_bytes(plan));
@@ -472,7 +479,7 @@ mod tests {
     #[test]
     fn queues_take_the_whole_window() {
         let limits = |plan: &Plan| {
-            let config = config_of(plan, 0, [127, 0, 0, 1].into(), None);
+            let config = config_of(plan, 0, None);
             [config.lane_messages_max, config.lane_bytes_max, cores_config_of(plan).queued_bytes_max]
         };
         let defaults = limits(&push());

@@ -68,7 +68,7 @@ fn first_questions() -> [(String, Vec<Question>); 2] {
         let load = sweep::load(count, rate);
         [(format!("p50, {count} followers, {state}"), load.clone(), P50), (P99_LABEL.to_owned(), load, P99)]
     };
-    let mut rates = points(SATURATING_RATE, PROPOSALS);
+    let mut rates = points(&FOLLOWERS, SATURATING_RATE, PROPOSALS);
     rates.push((format!("{MANY} followers, owned messages"), owned(MANY), PROPOSALS));
     [
         (LATENCY_TITLE.to_owned(), latencies.into_iter().flat_map(percentiles).collect()),
@@ -76,8 +76,18 @@ fn first_questions() -> [(String, Vec<Question>); 2] {
     ]
 }
 
-fn points(rate: &str, figure: Figure) -> Vec<Question> {
-    FOLLOWERS.map(|count| (format!("{count} followers"), sweep::load(count, rate), figure)).to_vec()
+/// The blocks for the page of a sweep.
+fn sweep_questions(counts: &[usize]) -> Vec<(String, Vec<Question>)> {
+    let blocks = [
+        (format!("{LATENCY_TITLE}: p50 of an idle leader (--rate {IDLE})"), IDLE, P50),
+        (format!("The same with a busy leader (--rate {BUSY})"), BUSY, P50),
+        (RATE_TITLE.to_owned(), SATURATING_RATE, PROPOSALS),
+    ];
+    blocks.into_iter().map(|(title, rate, figure)| (title, points(counts, rate, figure))).collect()
+}
+
+fn points(counts: &[usize], rate: &str, figure: Figure) -> Vec<Question> {
+    counts.iter().map(|&count| (format!("{count} followers"), sweep::load(count, rate), figure)).collect()
 }
 
 fn owned(followers: usize) -> String {
@@ -114,7 +124,7 @@ fn further_questions(paced_by: &str) -> [(String, Vec<Question>); 5] {
         ("Further quorums: latency, and proposals/s".to_owned(), quorums),
         (
             format!("Time until a quorum acks, p50, at {SHARE} of the highest rate of {paced_by}"),
-            points(SHARE, P50),
+            points(&FOLLOWERS, SHARE, P50),
         ),
         ("A server of three processes with single messages, on its own threads".to_owned(), engine),
         ("Messages of 64 bytes".to_owned(), messages),
@@ -237,8 +247,12 @@ impl<'a> Summary<'a> {
     /// The rows of all loads that have runs.
     #[must_use]
     pub fn blocks(&self) -> Vec<Block> {
-        let all = first_questions().into_iter().chain(further_questions(title(self.paced_by)));
-        let blocks = all.map(|(mut title, questions)| {
+        let mut all =
+            Vec::from_iter(first_questions().into_iter().chain(further_questions(title(self.paced_by))));
+        if self.is_sweep() {
+            all = sweep_questions(&sweep::counts(&self.loads));
+        }
+        let blocks = all.into_iter().map(|(mut title, questions)| {
             let floors: Vec<_> = questions.iter().filter_map(|question| self.floor(question)).collect();
             if !floors.is_empty() {
                 title += &format!(" (the floor, bare sockets without encoding: {})", floors.join(", "));
@@ -246,6 +260,13 @@ impl<'a> Summary<'a> {
             Block { title, rows: questions.into_iter().filter_map(|question| self.row(question)).collect() }
         });
         blocks.filter(|block| !block.rows.is_empty()).collect()
+    }
+
+    /// True if the fewest followers have both an idle and a busy leader, which is not so in an overview.
+    fn is_sweep(&self) -> bool {
+        let has_run = |count, rate| !self.runs(&sweep::load(count, rate), OWN_NAME).is_empty();
+        let counts = sweep::counts(&self.loads);
+        counts.first().is_some_and(|&count| [IDLE, BUSY].into_iter().all(|rate| has_run(count, rate)))
     }
 
     /// Lines that explain the rows.
@@ -329,6 +350,7 @@ fn verdict(runs: [&[&Report]; 2], (unit, figure): Figure) -> String {
     match saved::ratio(dividend, divisor, figure).filter(|ratio| ratio.0.min > 0.0) {
         None => "-".to_owned(),
         Some(_) if unit == TIME && runs.iter().any(drops) => "dropped messages".to_owned(),
+        Some(ratio) if ratio.0.runs == 1 => format!("~{}", digits(ratio.0.median)),
         Some(ratio) => {
             format!(
                 "{}{} [{}]",

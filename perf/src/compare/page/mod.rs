@@ -363,7 +363,7 @@ fn speed_ups(loads: &[Load<'_>], names: &Names) -> String {
         );
         html += &draw("Speed-up; the dotted line is linear", &x, Axis::linear("", ys(&speed_up)), &speed_up);
         html += &draw(ANSWERED.0, &x, Axis::linear("", ys(&rate)), &rate);
-        html += "</div></section>\n";
+        html += &format!("</div><p class=\"note\">{}</p></section>\n", cores::NOTE);
     }
     html
 }

@@ -6,7 +6,8 @@ use crate::compare::overview::{Row, Summary, title};
 use crate::compare::sweep;
 
 pub(super) fn render(summary: &Summary<'_>, names: &Names) -> String {
-    let notes = escape(&summary.notes().join(" "));
+    let notes = escape(&summary.notes().join(" "))
+        + " CPU is the time for each message, or the utilisation in % of one CPU.";
     let legend = names.legend(summary.programs.iter().map(|program| (*program, title(program))));
     format!(
         "<div class=\"summary\">{}</div>\n<p class=\"note\">{notes}</p>\n{legend}<div class=\"plots\">{}</div>\n",
