@@ -306,7 +306,8 @@ fn the_tcp_user_timeout_follows_the_settings() {
         });
         let expected = [S(read + 1), S(write)].map(|timeout| BTreeSet::from([Some(timeout)]));
         for member in [&pair.one, &pair.two] {
-            assert_eq!(user_timeouts(member), expected, "{read} s, {write} s");
+            // A connection that is still being set up has the timeout for writes.
+            wait_until(format!("the streams have {expected:?}"), || user_timeouts(member) == expected);
         }
         let pair = Pair::start_with(|config| {
             (config.read_timeout, config.write_timeout) = (S(read), S(write));
