@@ -24,7 +24,7 @@ pub(crate) struct ClientSubject {
 }
 
 /// TLS and mutual authentication between members: `Config::tls`. The names follow etcd's `--peer-...` flags.
-/// All files are in PEM format.
+/// Certificates and keys are in PEM format. [`Tls::from_secret_file`] needs none: one shared secret replaces them.
 ///
 /// These settings apply only to `https://` and `unixs://` URLs. `http://` ignores them, so that a cluster can
 /// migrate between the two one member at a time.
@@ -80,6 +80,27 @@ pub struct Tls {
     /// the texts that a [`TlsError`] carries and in [`TlsFileError::advice`]. [`TlsFileError::setting`] stays the name of the
     /// field, and paths and the names in certificates never change.
     pub vocabulary: fn(&str) -> Option<&'static str>,
+    /// The file of [`Tls::from_secret_file`]. It replaces all other files, and the checks of names and addresses.
+    pub secret_file: Option<PathBuf>,
+    pub(crate) in_memory: Vec<InMemory>,
+}
+
+/// What the application has given in place of a file. It counts while the setting names no file.
+#[derive(Clone)]
+#[cfg_attr(not(feature = "rustls"), expect(dead_code, reason = "only a build with TLS reads it"))]
+pub(crate) struct InMemory {
+    /// The field of [`Tls`] that would name the file.
+    pub(crate) setting: &'static str,
+    /// The constructor's argument, which errors name.
+    pub(crate) argument: &'static str,
+    pub(crate) contents: Arc<[u8]>,
+}
+
+/// It omits the contents, which may be a key or a secret.
+impl fmt::Debug for InMemory {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.argument)
+    }
 }
 
 impl Tls {
@@ -90,6 +111,54 @@ impl Tls {
         trusted_ca_file: impl Into<PathBuf>,
     ) -> Self {
         Self { trusted_ca_file: Some(trusted_ca_file.into()), ..Self::without_authority(cert_file, key_file) }
+    }
+
+    /// Like [`Tls::new`], with the contents of the three files.
+    pub fn from_pem(
+        certificate: impl AsRef<[u8]>,
+        key: impl AsRef<[u8]>,
+        authorities: impl AsRef<[u8]>,
+    ) -> Self {
+        let given =
+            |setting, argument, contents: &[u8]| InMemory { setting, argument, contents: contents.into() };
+        let in_memory = vec![
+            given("cert_file", "certificate", certificate.as_ref()),
+            given("key_file", "key", key.as_ref()),
+            given("trusted_ca_file", "authorities", authorities.as_ref()),
+        ];
+        Self { in_memory, ..Self::without_authority("", "") }
+    }
+
+    /// Admits only members and clients that have the secret in this file, with TLS 1.3. They need no CA, host names or clocks that agree.
+    ///
+    /// Make the secret with `openssl rand -hex 32`; a short one is refused. During a rotation, a second line has another secret that is
+    /// accepted too. Spaces and line breaks around a secret are no part of it.
+    pub fn from_secret_file(file: impl Into<PathBuf>) -> Self {
+        Self { secret_file: Some(file.into()), ..Self::without_authority("", "") }
+    }
+
+    /// Like [`Tls::from_secret_file`], with the contents of that file.
+    pub fn from_secret(secret: impl AsRef<[u8]>) -> Self {
+        let secret =
+            InMemory { setting: "secret_file", argument: "secret", contents: secret.as_ref().into() };
+        Self { in_memory: vec![secret], ..Self::without_authority("", "") }
+    }
+
+    /// True if a shared secret authenticates the members.
+    #[must_use]
+    pub fn has_secret(&self) -> bool {
+        self.secret_file.is_some() || self.has_in_memory("secret_file")
+    }
+
+    /// True if a client needs the secret, or a certificate of the cluster's own CAs.
+    #[must_use]
+    pub fn admits_only_its_own(&self) -> bool {
+        !self.insecure
+            && (self.has_secret() || self.trusted_ca_file.is_some() || self.has_in_memory("trusted_ca_file"))
+    }
+
+    fn has_in_memory(&self, setting: &str) -> bool {
+        self.in_memory.iter().any(|given| given.setting == setting)
     }
 
     /// Uses this certificate and key, and trusts the CAs of the operating system.
@@ -113,6 +182,8 @@ impl Tls {
             insecure: false,
             verifier: None,
             vocabulary: |_| None,
+            secret_file: None,
+            in_memory: Vec::new(),
         }
     }
 

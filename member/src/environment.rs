@@ -26,6 +26,7 @@ impl Config {
     /// |---|---|
     /// | `RAFTRING_TOKEN` or `RAFTRING_TOKEN_FILE` | the token, or the path of a file with it |
     /// | `RAFTRING_CERT`, `RAFTRING_KEY`, `RAFTRING_CACERT` | the paths for [`Tls::new`]: all three or none |
+    /// | `RAFTRING_SECRET_FILE` | in their place, the path for [`Tls::from_secret_file`] |
     /// | `RAFTRING_ZONE` | the zone |
     /// | `RAFTRING_COMPRESSION` | `off`, `zones` or `all` |
     /// | `RAFTRING_LEADER_PRIORITY` | the priority, from 0 to 255 |
@@ -57,6 +58,12 @@ impl Config {
                 tls.trusted_ca_file = Some(authority.into());
             }
             _ => return wrong("tls", "set all of RAFTRING_CERT, RAFTRING_KEY and RAFTRING_CACERT, or none"),
+        }
+        if let Some(file) = get("RAFTRING_SECRET_FILE") {
+            if get("RAFTRING_CERT").is_some() {
+                return wrong("tls", "set RAFTRING_SECRET_FILE or RAFTRING_CERT, not both");
+            }
+            self.tls.get_or_insert_with(|| Tls::without_authority("", "")).secret_file = Some(file.into());
         }
         let trimmed =
             |name| Some(get(name)?.to_string_lossy().trim().to_owned()).filter(|text| !text.is_empty());
@@ -142,6 +149,9 @@ mod tests {
         let blank = with(&[("RAFTRING_TOKEN", ""), ("RAFTRING_CERT", "")]).expect("valid");
         assert!(blank.admin_token.is_none() && blank.tls.is_none());
         let files = [("RAFTRING_CERT", "c\r"), ("RAFTRING_KEY", " k"), ("RAFTRING_CACERT", "a\n")];
+        let secret = [("RAFTRING_SECRET_FILE", "s\n")];
+        assert_eq!(with(&secret).expect("valid").tls.and_then(|tls| tls.secret_file), Some("s".into()));
+        assert!(with(&[&files[..], &secret].concat()).is_err());
         let tls = with(&files).expect("valid").tls.expect("it is set");
         assert_eq!(
             (tls.cert_file, tls.key_file, tls.trusted_ca_file),

@@ -89,6 +89,9 @@ pub(crate) struct Connection {
     /// A file with the token [env: RAFTRING_TOKEN_FILE]
     #[arg(long, global = true, value_name = "FILE", allow_hyphen_values = true)]
     pub(crate) token_file: Option<PathBuf>,
+    /// A file with the members' shared secret, in place of certificates [env: RAFTRING_SECRET_FILE]
+    #[arg(long, global = true, value_name = "FILE", allow_hyphen_values = true)]
+    pub(crate) secret_file: Option<PathBuf>,
     /// The client certificate for https URLs [env: RAFTRING_CERT]
     #[arg(long, global = true, value_name = "FILE", allow_hyphen_values = true)]
     pub(crate) cert: Option<PathBuf>,
@@ -332,7 +335,7 @@ pub(crate) struct Restore {
     pub(crate) file: PathBuf,
     /// An empty data directory
     pub(crate) directory: PathBuf,
-    /// The URL at which its member will run. If no URL has a scheme, it is https with --cert, and otherwise http
+    /// The URL at which its member will run. If no URL has a scheme, it is https with --cert or --secret-file, and otherwise http
     pub(crate) url: String,
     /// The URLs of the other initial members, which start with empty directories unless --part is given
     pub(crate) others: Vec<String>,

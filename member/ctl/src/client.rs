@@ -18,7 +18,7 @@ use crate::urls;
 /// A request that may succeed later is repeated after this pause.
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
-pub(crate) const NEEDS_CERTIFICATE: &str = "https needs --cert, --key and --cacert";
+pub(crate) const NEEDS_CERTIFICATE: &str = "https needs --cert, --key and --cacert, or --secret-file";
 
 #[derive(Clone)]
 pub(crate) struct Client {
@@ -92,6 +92,9 @@ impl Client {
             GetError::Tls(TlsError::Certificate(cause)) => {
                 unsent(Exit::Unauthorized.because(format!("its certificate is refused: {cause}")))
             }
+            GetError::Tls(TlsError::Refused(cause)) if options.tls.as_ref().is_some_and(Tls::has_secret) => {
+                unsent(Exit::Unauthorized.because(cause))
+            }
             GetError::Tls(TlsError::Refused(cause)) => {
                 unsent(Exit::Unauthorized.because(format!("it refuses the certificate of --cert, which must be of its CA and valid for your address: {cause}")))
             }
@@ -109,6 +112,7 @@ fn vocabulary(setting: &str) -> Option<&'static str> {
     Some(match setting {
         "cert_file" => "--cert",
         "key_file" => "--key",
+        "secret_file" => "--secret-file",
         "trusted_ca_file" => "--cacert",
         "insecure" => "--insecure-skip-tls-verify",
         "remote.cert_file" => "certificate file",
@@ -124,7 +128,12 @@ pub(crate) fn is_overloaded(reply: &GetReply) -> bool {
 
 /// The scheme of a URL that has none, where no member can say.
 pub(crate) fn default_scheme(settings: &Connection) -> &'static str {
-    if settings.cert.is_some() || variable("RAFTRING_CERT").is_some() { "https" } else { "http" }
+    let has_flag = settings.cert.is_some() || settings.secret_file.is_some();
+    if has_flag || variable("RAFTRING_CERT").or_else(|| variable("RAFTRING_SECRET_FILE")).is_some() {
+        "https"
+    } else {
+        "http"
+    }
 }
 
 fn silence(time: Duration) -> Problem {
@@ -139,6 +148,19 @@ fn variable(name: &str) -> Option<OsString> {
 
 fn tls(settings: &Connection) -> Result<Option<Tls>, Problem> {
     let path = |flag: &Option<PathBuf>, name| flag.clone().or_else(|| variable(name).map(PathBuf::from));
+    // A flag of one kind overrides the variables of the other.
+    let has_certificate_flag = settings.cert.is_some() || settings.key.is_some() || settings.cacert.is_some();
+    let secret = path(&settings.secret_file, "RAFTRING_SECRET_FILE");
+    if let Some(secret) = secret.filter(|_| settings.secret_file.is_some() || !has_certificate_flag) {
+        let has_both_variables = settings.secret_file.is_none() && variable("RAFTRING_CERT").is_some();
+        if has_certificate_flag || has_both_variables {
+            return Err(Exit::Usage.because("give a secret or certificates, not both"));
+        }
+        let mut tls = Tls::from_secret_file(secret);
+        tls.insecure = settings.insecure_skip_tls_verify;
+        tls.vocabulary = vocabulary;
+        return Ok(Some(tls));
+    }
     let authority = path(&settings.cacert, "RAFTRING_CACERT");
     match (path(&settings.cert, "RAFTRING_CERT"), path(&settings.key, "RAFTRING_KEY")) {
         (None, None) if authority.is_none() && !settings.insecure_skip_tls_verify => Ok(None),

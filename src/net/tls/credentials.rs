@@ -1,6 +1,7 @@
 //! This member's certificates, keys and rules, as rustls configurations.
 
 use std::collections::HashSet;
+use std::net::Ipv4Addr;
 use std::sync::{Arc, RwLockReadGuard};
 
 use rustls::client::{ClientConfig, Resumption};
@@ -14,6 +15,7 @@ use rustls::{Error, SupportedCipherSuite, SupportedProtocolVersion};
 use super::certificate::Certificate;
 use super::expiry::expiries;
 use super::files::{File, Files};
+use super::secret::{self, AcceptedKeys};
 use super::verifier::Verifier;
 use super::vocabulary::Vocabulary;
 use crate::net::resolve::{Resolver, look_up_name};
@@ -94,7 +96,11 @@ impl Credentials {
             // The zone of an IPv6 address is meaningful only on this machine.
             None => host.split('%').next().unwrap_or(host),
         };
-        self::host("server_name", name).map_err(TlsError::File)
+        match self::host("server_name", name) {
+            // With a secret, the name is only a hint for proxies. No hint is sent for an IP address.
+            Err(_) if self.settings.has_secret() => Ok(Ipv4Addr::UNSPECIFIED.into()),
+            name => name.map_err(TlsError::File),
+        }
     }
 }
 
@@ -102,27 +108,36 @@ impl Current {
     fn load(settings: &Tls, is_of_member: bool) -> Result<Self, TlsFileError> {
         let files = Files::read(settings)?;
         let mut provider = provider();
-        let own = certified_key(&files, "cert_file", "key_file", &provider)?
-            .ok_or_else(|| refuse("cert_file", "not set"))?;
+        let (own, secret_keys) = match files.get("secret_file") {
+            Some(file) => {
+                secret::derive(file, &provider).map(|(own, keys)| (Some(own.into()), Some(keys)))?
+            }
+            None => (certified_key(&files, "cert_file", "key_file", &provider)?, None),
+        };
+        let own = own.ok_or_else(|| refuse("cert_file", "not set"))?;
         let other = certified_key(&files, "client_cert_file", "client_key_file", &provider)?;
-        let verifier = Arc::new(verifier(settings, &files, &provider)?);
+        let verifier = Arc::new(verifier(settings, &files, secret_keys, &provider)?);
         let mut chains = vec![("cert_file", &own.cert[..])];
         chains.extend(other.as_ref().map(|other| ("client_cert_file", &other.cert[..])));
         if is_of_member {
             refuse_read_only(&chains, &files)?;
         }
-        let expiries = expiries(&chains, &verifier);
+        let expiries = if settings.has_secret() { Vec::new() } else { expiries(&chains, &verifier) };
         if !settings.cipher_suites.is_empty() {
             provider.cipher_suites = cipher_suites(&settings.cipher_suites, &provider.cipher_suites)?;
         }
         let provider = Arc::new(provider);
         let versions: &[&SupportedProtocolVersion] = match settings.min_version {
-            TlsVersion::V1_2 => &[&TLS13, &TLS12],
-            TlsVersion::V1_3 => &[&TLS13],
+            TlsVersion::V1_2 if !settings.has_secret() => &[&TLS13, &TLS12],
+            TlsVersion::V1_2 | TlsVersion::V1_3 => &[&TLS13],
         };
         let unusable = |_| {
-            let min_version = Vocabulary::of(settings).name("min_version");
-            refuse("cipher_suites", format!("none of them belongs to TLS 1.3, which {min_version} requires"))
+            let cause = Vocabulary::of(settings).name(if settings.has_secret() {
+                "secret_file"
+            } else {
+                "min_version"
+            });
+            refuse("cipher_suites", format!("none of them belongs to TLS 1.3, which {cause} requires"))
         };
 
         let client = ClientConfig::builder_with_provider(Arc::clone(&provider));
@@ -175,11 +190,33 @@ fn refuse(setting: &'static str, advice: impl Into<String>) -> TlsFileError {
 }
 
 /// As in etcd, a trusted CA implies that client certificates are required.
-const fn requires_certificates(settings: &Tls) -> bool {
-    !settings.insecure && (settings.client_cert_auth || settings.trusted_ca_file.is_some())
+fn requires_certificates(settings: &Tls) -> bool {
+    settings.admits_only_its_own() || settings.client_cert_auth && !settings.insecure
+}
+
+/// Refuses a setting that a secret would silently override.
+fn check_beside_secret(settings: &Tls) -> Result<(), TlsFileError> {
+    let has_pem = settings.in_memory.iter().any(|given| given.setting == "cert_file");
+    let others = [
+        ("cert_file", has_pem || !settings.cert_file.as_os_str().is_empty()),
+        ("key_file", !settings.key_file.as_os_str().is_empty()),
+        ("client_cert_file", settings.client_cert_file.is_some()),
+        ("trusted_ca_file", settings.trusted_ca_file.is_some()),
+        ("crl_file", settings.crl_file.is_some()),
+        ("allowed_cn", !settings.allowed_cn.is_empty()),
+        ("allowed_hostname", !settings.allowed_hostname.is_empty()),
+        ("insecure", settings.insecure),
+    ];
+    match others.into_iter().find(|(_, is_set)| *is_set) {
+        Some((setting, _)) => Err(refuse(setting, "not together with a secret: clear one of them")),
+        None => Ok(()),
+    }
 }
 
 fn check(settings: &Tls) -> Result<(), TlsFileError> {
+    if settings.has_secret() {
+        check_beside_secret(settings)?;
+    }
     let name = |field| Vocabulary::of(settings).name(field);
     let incomplete_pair =
         |missing, given| refuse(missing, format!("not set, but {} is: set both", name(given)));
@@ -244,9 +281,15 @@ fn refuse_read_only(chains: &[(&str, &[CertificateDer<'_>])], files: &Files) -> 
     Ok(())
 }
 
-fn verifier(settings: &Tls, files: &Files, provider: &CryptoProvider) -> Result<Verifier, TlsFileError> {
+fn verifier(
+    settings: &Tls,
+    files: &Files,
+    secret_keys: Option<AcceptedKeys>,
+    provider: &CryptoProvider,
+) -> Result<Verifier, TlsFileError> {
     let hosts = settings.allowed_hostname.iter().map(|name| host("allowed_hostname", name));
     Ok(Verifier {
+        secret_keys,
         authorities: authorities(settings, files)?,
         revoked: files.get("crl_file").map(revoked).transpose()?.unwrap_or_default(),
         allowed_cn: settings.allowed_cn.clone(),
@@ -265,7 +308,7 @@ fn authorities(settings: &Tls, files: &Files) -> Result<Vec<CertificateDer<'stat
         checked.map_err(|error| file.error(format!("a certificate cannot be used: {error}")))?;
         return Ok(found);
     }
-    if settings.insecure {
+    if settings.insecure || settings.has_secret() {
         return Ok(Vec::new());
     }
     let mut found = rustls_native_certs::load_native_certs().certs;

@@ -2,6 +2,7 @@
 
 use rustls::{AlertDescription, Error, InvalidMessage, PeerIncompatible};
 
+use super::secret;
 use super::verifier::take_reason;
 use super::vocabulary::Vocabulary;
 use crate::tls::TlsError;
@@ -36,6 +37,7 @@ fn explain_alert(alert: AlertDescription, vocabulary: Vocabulary) -> TlsError {
         Alert::CloseNotify | Alert::UserCanceled => {
             return TlsError::Closed("the other end closed it during the handshake".to_owned());
         }
+        Alert::UnknownCA if vocabulary.has_secret => secret::NOT_ACCEPTED,
         Alert::UnknownCA => {
             let trusted = vocabulary.remote_name("trusted_ca_file");
             return TlsError::Refused(format!(

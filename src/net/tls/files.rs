@@ -8,30 +8,55 @@ use std::path::{Path, PathBuf};
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
 
+use super::secret::SECRET_CHARACTERS_MIN;
 use crate::tls::{Tls, TlsFileError};
 
 #[derive(Hash)]
 pub(super) struct File {
     /// The field of [`Tls`] that names the file.
     setting: &'static str,
-    path: PathBuf,
+    source: Source,
     contents: Vec<u8>,
+}
+
+#[derive(Hash)]
+enum Source {
+    Path(PathBuf),
+    /// The name of a constructor's argument.
+    Argument(&'static str),
 }
 
 pub(super) struct Files(Vec<File>);
 
 impl Files {
     pub(super) fn read(settings: &Tls) -> Result<Self, TlsFileError> {
+        // These two settings are no options, so they are empty if something else replaces them.
+        let required = |path| {
+            Some(path).filter(|path: &&PathBuf| {
+                !path.as_os_str().is_empty() || settings.in_memory.is_empty() && !settings.has_secret()
+            })
+        };
         let named = [
-            ("cert_file", Some(&settings.cert_file)),
-            ("key_file", Some(&settings.key_file)),
+            ("cert_file", required(&settings.cert_file)),
+            ("key_file", required(&settings.key_file)),
             ("client_cert_file", settings.client_cert_file.as_ref()),
             ("client_key_file", settings.client_key_file.as_ref()),
             ("trusted_ca_file", settings.trusted_ca_file.as_ref()),
             ("crl_file", settings.crl_file.as_ref()),
+            ("secret_file", settings.secret_file.as_ref()),
         ];
-        let named = named.into_iter().filter_map(|(setting, path)| Some((setting, path?)));
-        named.map(|(setting, path)| File::read(setting, path)).collect::<Result<_, _>>().map(Self)
+        let read = |(setting, path): (&'static str, Option<&PathBuf>)| {
+            let in_memory = || {
+                let given = settings.in_memory.iter().find(|given| given.setting == setting)?;
+                Some(Ok(File {
+                    setting,
+                    source: Source::Argument(given.argument),
+                    contents: given.contents.to_vec(),
+                }))
+            };
+            path.map(|path| File::read(setting, path)).or_else(in_memory)
+        };
+        named.into_iter().filter_map(read).collect::<Result<_, _>>().map(Self)
     }
 
     pub(super) fn get(&self, setting: &str) -> Option<&File> {
@@ -49,17 +74,36 @@ impl Files {
 impl File {
     fn read(setting: &'static str, path: &Path) -> Result<Self, TlsFileError> {
         let contents = fs::read(path).map_err(|error| {
-            if !is_safe_to_show(path) {
+            if setting == "secret_file" && !is_no_secret(path) {
+                return TlsFileError { setting, file: None, advice: NO_SECRET_FILE.to_owned() };
+            }
+            if setting != "secret_file" && !is_safe_to_show(path) {
                 return TlsFileError { setting, file: None, advice: NO_PATH.to_owned() };
             }
             let advice = unreadable(path, &error);
             TlsFileError { setting, file: Some(path.to_owned()), advice }
         })?;
-        Ok(Self { setting, path: path.to_owned(), contents })
+        Ok(Self { setting, source: Source::Path(path.to_owned()), contents })
+    }
+
+    pub(super) fn contents(&self) -> &[u8] {
+        &self.contents
+    }
+
+    /// Its name in a command that an error advises.
+    fn name(&self) -> String {
+        match &self.source {
+            Source::Path(path) => path.display().to_string(),
+            Source::Argument(_) => "FILE".to_owned(),
+        }
     }
 
     pub(super) fn error(&self, advice: impl Into<String>) -> TlsFileError {
-        TlsFileError { setting: self.setting, file: Some(self.path.clone()), advice: advice.into() }
+        let (setting, file) = match &self.source {
+            Source::Path(path) => (self.setting, Some(path.clone())),
+            Source::Argument(argument) => (*argument, None),
+        };
+        TlsFileError { setting, file, advice: advice.into() }
     }
 
     pub(super) fn certificates(&self) -> Result<Vec<CertificateDer<'static>>, TlsFileError> {
@@ -69,7 +113,7 @@ impl File {
     pub(super) fn private_key(&self) -> Result<PrivateKeyDer<'static>, TlsFileError> {
         let text = Tls::pem_text(&self.contents);
         if text.contains("BEGIN ENCRYPTED PRIVATE KEY") || text.contains("Proc-Type: 4,ENCRYPTED") {
-            let file = self.path.display();
+            let file = self.name();
             return Err(self.error(format!(
                 "the key is encrypted with a password: decrypt it with `openssl pkey -in {file} -out NEW_FILE`"
             )));
@@ -111,7 +155,7 @@ impl File {
     }
 
     fn explain_missing(&self, wanted: &str, command: &str) -> String {
-        let file = self.path.display();
+        let file = self.name();
         let text = Tls::pem_text(&self.contents);
         let sections =
             text.lines().filter_map(|line| line.strip_prefix("-----BEGIN ")?.split("-----").next());
@@ -170,6 +214,9 @@ const SEQUENCE: u8 = 0x30;
 const NO_PATH: &str = "no such file exists. The value is not shown, because it may be a private key or a token: \
     give the path of a PEM file, and not its text";
 
+const NO_SECRET_FILE: &str = "no such file exists. The value is not shown, because it may be the secret itself: \
+    give the path of a file with the secret";
+
 /// The longest extension of a file's name, such as `pkcs12`.
 const EXTENSION_BYTES_MAX: usize = 6;
 
@@ -184,6 +231,12 @@ fn is_safe_to_show(path: &Path) -> bool {
     let is_short = path.as_os_str().len() <= BARE_PATH_BYTES_MAX;
     let is_pem = path.to_string_lossy().contains("-----");
     fs::symlink_metadata(path).is_ok() || !is_pem && (has_extension || is_in_directory || is_short)
+}
+
+/// False if the setting may have a secret in place of a path. Unlike a key, a secret may have a dot.
+fn is_no_secret(path: &Path) -> bool {
+    let is_in_directory = path.parent().is_some_and(|it| it.file_name().is_some() && it.is_dir());
+    fs::symlink_metadata(path).is_ok() || is_in_directory || path.as_os_str().len() < SECRET_CHARACTERS_MIN
 }
 
 fn unreadable(path: &Path, error: &Error) -> String {

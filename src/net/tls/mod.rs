@@ -21,6 +21,7 @@ mod open;
 pub mod records;
 mod refusal;
 mod seal;
+mod secret;
 mod self_signed;
 #[cfg(test)]
 mod tests;

@@ -14,7 +14,7 @@ const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
 impl Tls {
     /// Encrypts without authenticating the other members, like etcd's `--peer-auto-tls`: only for
-    /// experiments.
+    /// experiments. [`Tls::from_secret_file`] is as simple, and authenticates them.
     ///
     /// Creates `cert.pem` and `key.pem` in `directory` for these host names and IP addresses, unless both
     /// exist. etcd's files can be used as well, but their keys (P-521) need the feature `tls`.

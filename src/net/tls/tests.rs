@@ -115,12 +115,21 @@ type Outcome = Result<(), TlsError>;
 /// A handshake in memory: what the member that connects to `host` says, and what the other one says.
 fn connect_to(host: &str, client: &Credentials, server: &Credentials) -> (Outcome, Outcome) {
     let name = client.server_name(host).expect("a name");
-    let mut client = ClientConnection::new(client.client(), name).expect("a connection");
-    let mut server = ServerConnection::new(server.server()).expect("a connection");
+    let words =
+        [client, server].map(|of| Vocabulary { has_secret: of.settings.has_secret(), ..Vocabulary::LIBRARY });
+    let client = ClientConnection::new(client.client(), name).expect("a connection");
+    shake_hands(client, ServerConnection::new(server.server()).expect("a connection"), words)
+}
+
+fn shake_hands(
+    mut client: ClientConnection,
+    mut server: ServerConnection,
+    words: [Vocabulary; 2],
+) -> (Outcome, Outcome) {
     let (mut of_client, mut of_server) = (Ok(()), Ok(()));
     while client.wants_write() || server.wants_write() {
-        pass(&mut client, &mut server, &mut of_server);
-        pass(&mut server, &mut client, &mut of_client);
+        pass(&mut client, &mut server, &mut of_server, words[1]);
+        pass(&mut server, &mut client, &mut of_client, words[0]);
     }
     assert!(of_client.is_err() || !client.is_handshaking());
     (of_client, of_server)
@@ -130,6 +139,7 @@ fn pass<A: SideData, B: SideData>(
     from: &mut ConnectionCommon<A>,
     to: &mut ConnectionCommon<B>,
     outcome: &mut Outcome,
+    vocabulary: Vocabulary,
 ) {
     let mut bytes = Vec::new();
     while from.wants_write() {
@@ -138,7 +148,7 @@ fn pass<A: SideData, B: SideData>(
     let mut bytes = bytes.as_slice();
     while !bytes.is_empty() && outcome.is_ok() {
         to.read_tls(&mut bytes.by_ref()).expect("read");
-        *outcome = to.process_new_packets().map(drop).map_err(|error| explain(error, Vocabulary::LIBRARY));
+        *outcome = to.process_new_packets().map(drop).map_err(|error| explain(error, vocabulary));
     }
 }
 
@@ -695,4 +705,86 @@ mod self_signed {
         let error = make().expect_err("a key alone").to_string();
         assert!(error.contains("cert.pem") && error.contains("missing"), "{error}");
     }
+}
+
+const SECRET: &str = "0123456789abcdef0123456789abcdef";
+const OTHER_SECRET: &str = "fedcba9876543210fedcba9876543210";
+
+#[test]
+fn a_secret_needs_no_name_and_is_the_same_however_its_file_was_written() {
+    let dir = TempDir::new();
+    let utf16 = Vec::from_iter(format!("\u{feff}{SECRET}\r\n").encode_utf16().flat_map(u16::to_le_bytes));
+    for contents in [format!("{SECRET}\n").into_bytes(), format!("\n {SECRET} \r\n\r\n").into_bytes(), utf16]
+    {
+        let (client, server) =
+            (Tls::from_secret_file(dir.write("secret", contents)), Tls::from_secret(SECRET));
+        for host in ["10.1.2.3", "no such host"] {
+            assert_eq!(connect_to(host, &load(&client), &load(&server)), (Ok(()), Ok(())));
+        }
+        assert!(load(&client).expiries().is_empty());
+    }
+}
+
+#[test]
+fn a_wrong_secret_is_named_at_both_ends() {
+    for client in [OTHER_SECRET.to_owned(), format!("{OTHER_SECRET}\n{SECRET}")] {
+        let (of_client, of_server) = connect(&Tls::from_secret(client), &Tls::from_secret(SECRET));
+        for error in [of_client, of_server].map(|outcome| outcome.expect_err("it is refused").to_string()) {
+            assert!(error.contains("secret: all members and clients need the same one"), "{error}");
+        }
+    }
+}
+
+#[test]
+fn the_certificate_of_a_secret_is_useless_without_its_key() {
+    let (member, stranger) =
+        (load(&Tls::from_secret(SECRET)), load(&Tls::from_secret(format!("{OTHER_SECRET}\n{SECRET}"))));
+    let own = |of: &Credentials| of.client().client_auth_cert_resolver.resolve(&[], &[]).expect("it has one");
+    let copied = rustls::sign::CertifiedKey::new(own(&member).cert.clone(), own(&stranger).key.clone());
+    let mut config = rustls::ClientConfig::clone(&stranger.client());
+    config.client_auth_cert_resolver = std::sync::Arc::new(rustls::sign::SingleCertAndKey::from(copied));
+    let name = member.server_name("localhost").expect("a name");
+    let client = ClientConnection::new(config.into(), name).expect("a connection");
+    let server = ServerConnection::new(member.server()).expect("a connection");
+    let (_, of_server) = shake_hands(client, server, [Vocabulary::LIBRARY; 2]);
+    assert!(matches!(of_server, Err(TlsError::Certificate(_))), "{of_server:?}");
+}
+
+#[test]
+fn a_weak_secret_is_refused_and_none_is_printed() {
+    for (secret, problem) in [
+        ("\n".to_owned(), "empty"),
+        ("hunter2".to_owned(), "fewer than 32"),
+        ("abc".repeat(20), "repeats"),
+        (format!("{SECRET}\nhunter2"), "second line"),
+        (format!("{SECRET}\n").repeat(3), "3 lines"),
+        (format!("{SECRET}\u{1}"), "ASCII"),
+    ] {
+        assert_error(&Tls::from_secret(secret), &["secret: ", problem, "openssl rand -hex 32"]);
+    }
+    let mistaken = Tls::from_secret_file(format!("{SECRET}.key")).validate().expect_err("it is no file");
+    assert!(!format!("{mistaken} {mistaken:?} {:?}", Tls::from_secret(SECRET)).contains("0123"));
+    assert_error(
+        &Tls { insecure: true, ..Tls::from_secret(SECRET) },
+        &["insecure: not together with a secret"],
+    );
+}
+
+#[test]
+fn certificates_in_memory_are_checked_like_files() {
+    let (dir, authority) = (TempDir::new(), Authority::new("authority"));
+    let of_files = authority.member(&dir, "member");
+    let [certificate, key] =
+        [&of_files.cert_file, &of_files.key_file].map(|file| fs::read(file).expect("it exists"));
+    let in_memory = Tls::from_pem(&certificate, &key, &authority.pem);
+    assert_passes(&in_memory, &of_files);
+    assert_passes(&of_files, &in_memory);
+    let mut stranger = Authority::new("other").member(&dir, "stranger");
+    stranger.trusted_ca_file.clone_from(&of_files.trusted_ca_file);
+    assert!(matches!(connect(&stranger, &in_memory).1, Err(TlsError::Certificate(_))));
+    assert_error(
+        &Tls::from_pem(&key, &certificate, &authority.pem),
+        &["certificate: no certificate", "swapped"],
+    );
+    assert!(!format!("{in_memory:?}").contains("45, 45"));
 }

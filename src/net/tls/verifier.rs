@@ -12,6 +12,7 @@ use webpki::{EndEntityCert, ExtendedKeyUsageValidator, KeyPurposeIdIter, KeyUsag
 
 use super::certificate::Certificate;
 use super::refusal::{Chain, Refusal, wrong_purpose};
+use super::secret::AcceptedKeys;
 use super::vocabulary::Vocabulary;
 use crate::tls::READ_ONLY_UNIT;
 
@@ -21,6 +22,8 @@ const ANY_PURPOSE: [usize; 5] = [2, 5, 29, 37, 0];
 /// The requirements for other members' certificates, in both directions.
 #[derive(Debug)]
 pub(super) struct Verifier {
+    /// With a shared secret, these keys replace all other requirements.
+    pub(super) secret_keys: Option<AcceptedKeys>,
     /// The trusted CA certificates that webpki can use.
     pub(super) authorities: Vec<CertificateDer<'static>>,
     /// The serial numbers of revoked certificates. As in etcd, their issuers do not matter.
@@ -71,6 +74,9 @@ impl Verifier {
             return Ok(());
         }
         let checked = || {
+            if let Some(keys) = &self.secret_keys {
+                return keys.check(certificate);
+            }
             let Some(certificate) = Certificate::parse(certificate) else {
                 return Err((CertificateError::BadEncoding, "it is not an X.509 certificate".to_owned()));
             };

@@ -8,6 +8,7 @@ mod migration;
 mod plain;
 mod refused;
 mod rotation;
+mod secret;
 mod slow_clients;
 mod verifier;
 mod wrong;

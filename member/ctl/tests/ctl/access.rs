@@ -105,6 +105,25 @@ fn certificates_count_only_where_they_are_verified() {
 }
 
 #[test]
+fn the_secret_of_the_members_allows_every_command() {
+    let mut site = Site::new();
+    site.set("RAFTRING_TOKEN", "");
+    fs::write(site.path("own"), "0123456789abcdef0123456789abcdef\n").expect("a file");
+    fs::write(site.path("other"), "fedcba9876543210fedcba9876543210\n").expect("a file");
+    let url = site.url(0).replace("http", "https");
+    let mut config = Config::new("shop", &url, [&url]);
+    config.tls = Some(Tls::from_secret_file(site.path("own")));
+    let _member = site.open("0", config);
+    site.expect(0, &format!("snapshot -e {}:9001 --secret-file own", site.host));
+    has(&site.expect(6, &format!("status -e {url}")), "--secret-file");
+    site.set("RAFTRING_SECRET_FILE", "own");
+    site.expect(0, &format!("snapshot -e {url}"));
+    has(&site.expect(6, &format!("status -e {url} --secret-file other")), "another secret");
+    has(&site.expect(2, &format!("status -e {url} --secret-file missing")), "--secret-file missing: ");
+    has(&site.expect(2, &format!("status -e {url} --secret-file own --cert own")), "not both");
+}
+
+#[test]
 fn the_address_of_a_member_that_is_down_is_named_once() {
     let site = Site::new();
     let text = site.expect(5, &format!("status -e {}", site.url(0)));

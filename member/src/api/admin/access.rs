@@ -1,6 +1,6 @@
 //! Authenticates the requests that change the cluster or read its data.
 
-use raftring::{Answer, Request};
+use raftring::{Answer, Request, Tls};
 use subtle::ConstantTimeEq as _;
 
 use super::operation::rejection;
@@ -21,7 +21,7 @@ impl Access {
         // A member at an http:// URL may have `tls` to dial others.
         let tls = config.tls.as_ref().filter(|_| url::is_secure(&config.url));
         // Without `trusted_ca_file`, any public CA could sign a client's certificate.
-        if tls.is_some_and(|tls| tls.trusted_ca_file.is_some() && !tls.insecure) {
+        if tls.is_some_and(Tls::admits_only_its_own) {
             return Self::Certificate;
         }
         config.admin_token.clone().map_or(Self::Closed, Self::Token)
@@ -65,8 +65,6 @@ fn is_bearer_of(token: &str, header: Option<&str>) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use raftring::Tls;
-
     use super::*;
 
     #[test]
@@ -78,6 +76,7 @@ mod tests {
         public.client_cert_auth = true;
         for (url, tls, is_enough) in [
             ("https://a:1", Some(verified.clone()), true),
+            ("https://a:1", Some(Tls::from_secret_file("secret")), true),
             ("http://a:1", Some(verified), false),
             ("https://a:1", Some(insecure), false),
             ("https://a:1", Some(public), false),

@@ -1,0 +1,149 @@
+//! Engines and clients that share a secret.
+
+use std::path::{Path, PathBuf};
+use std::sync::mpsc::{Receiver, channel};
+use std::{fs, thread};
+
+use raftring::{
+    AskError, Bytes, Config, GetError, GetOptions, Input, Inputs, Listen, Peers, Priority, Tls, TlsError,
+    UnreachableReason, blocking_ask,
+};
+use raftring_testkit::PATIENCE;
+
+const OLD: &str = "0123456789abcdef0123456789abcdef";
+const NEW: &str = "fedcba9876543210fedcba9876543210";
+
+#[derive(Debug, PartialEq)]
+enum Seen {
+    Message(u64),
+    Question,
+    Unreachable(UnreachableReason),
+}
+
+/// An engine that greets each peer and answers each question.
+struct Engine {
+    peers: Peers,
+    seen: Receiver<Seen>,
+}
+
+impl Engine {
+    fn start(id: u64, tls: Option<Tls>) -> Self {
+        let mut config = Config::new(id, 0x1000);
+        config.listen = Listen::Address(([127, 0, 0, 1], 0).into());
+        config.route_timeout = PATIENCE;
+        (config.listen_tls, config.tls) = (tls.is_some(), tls);
+        let (peers, mut inputs) = Inputs::<()>::start(config).expect("it starts");
+        let (sender, (see, seen)) = (peers.clone(), channel());
+        thread::spawn(move || {
+            while let Some(input) = inputs.recv() {
+                match input {
+                    Input::Connected { peer, priority: Priority::Urgent } => {
+                        _ = sender.try_send(peer, Priority::Urgent, "hi")
+                    }
+                    Input::Message { from, .. } => _ = see.send(Seen::Message(from.0)),
+                    Input::Unreachable { reason, .. } => _ = see.send(Seen::Unreachable(reason)),
+                    Input::Question { responder, .. } => {
+                        _ = see.send(Seen::Question);
+                        responder.respond("yes");
+                    }
+                    _ => {}
+                }
+            }
+        });
+        Self { peers, seen }
+    }
+
+    fn address(&self) -> String {
+        self.peers.local_addrs()[0].to_string()
+    }
+
+    fn ask(&self, tls: Option<Tls>) -> Result<Bytes, AskError> {
+        let mut options = GetOptions::within(PATIENCE);
+        options.tls = tls;
+        blocking_ask(&self.address(), "?", &options)
+    }
+
+    /// Waits for something, and returns what it has seen before.
+    fn until(&self, is_wanted: impl Fn(&Seen) -> bool) -> Vec<Seen> {
+        let next = || Some(self.seen.recv_timeout(PATIENCE).expect("it happens"));
+        std::iter::from_fn(next).take_while(|seen| !is_wanted(seen)).collect()
+    }
+}
+
+impl Drop for Engine {
+    fn drop(&mut self) {
+        self.peers.stop().wait();
+    }
+}
+
+/// Starts an engine, and makes it and `member` peers.
+fn join(member: &Engine, id: u64, tls: Option<Tls>) -> Engine {
+    let other = Engine::start(id, tls);
+    member.peers.add_peer(id, [other.address()]).expect("valid");
+    other.peers.add_peer(1, [member.address()]).expect("valid");
+    other
+}
+
+fn secret_file(name: &str, text: &str) -> PathBuf {
+    let file = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("secret-{}-{name}", std::process::id()));
+    fs::write(&file, text).expect("a file");
+    file
+}
+
+fn assert_shut_out(member: &Engine, id: u64, tls: Option<Tls>) {
+    assert!(member.ask(tls.clone()).is_err());
+    let stranger = join(member, id, tls);
+    let is_refusal = |seen: &Seen| {
+        matches!(seen, Seen::Unreachable(UnreachableReason::Certificate | UnreachableReason::Tls))
+    };
+    let seen = [stranger.until(is_refusal), member.until(is_refusal)];
+    assert!(seen.iter().flatten().all(|seen| matches!(seen, Seen::Unreachable(_))), "{seen:?}");
+    member.peers.remove_peer(id).wait();
+}
+
+#[test]
+fn no_secret_and_a_wrong_one_get_no_message_in_and_no_answer() {
+    let member = Engine::start(1, Some(Tls::from_secret(OLD)));
+    assert_shut_out(&member, 2, None);
+    assert_shut_out(&member, 3, Some(Tls::from_secret(NEW)));
+    // This one accepts the member's certificate, so the member itself must refuse it.
+    assert_shut_out(&member, 4, Some(Tls::from_secret(format!("{NEW}\n{OLD}"))));
+    let directory = secret_file("self-signed", "").with_extension("d");
+    assert_shut_out(&member, 5, Some(Tls::self_signed(&directory, ["127.0.0.1"]).expect("files")));
+
+    let _friend = join(&member, 6, Some(Tls::from_secret(format!("{OLD}\r\n"))));
+    let before = member.until(|seen| *seen == Seen::Message(6));
+    assert!(before.iter().all(|seen| matches!(seen, Seen::Unreachable(_))), "{before:?}");
+    assert_eq!(member.ask(Some(Tls::from_secret(OLD))), Ok("yes".into()));
+}
+
+#[test]
+fn members_connect_in_each_step_of_a_rotation_and_the_retired_secret_does_not() {
+    let steps = [OLD.to_owned(), format!("{OLD}\n{NEW}\n"), format!("{NEW}\n{OLD}\n"), NEW.to_owned()];
+    let file = secret_file("rotation", OLD);
+    let member = Engine::start(1, Some(Tls::from_secret_file(&file)));
+    let mut others = Vec::new();
+    for (id, step) in (2..).zip(steps.windows(2)) {
+        fs::write(&file, &step[1]).expect("a file");
+        member.peers.transport().reload_tls().expect("it is valid");
+        others.push(join(&member, id, Some(Tls::from_secret(&step[0]))));
+        member.until(|seen| *seen == Seen::Message(id));
+    }
+    for retired in [OLD, &steps[1]] {
+        let refused = member.ask(Some(Tls::from_secret(retired)));
+        let reason = match refused {
+            Err(AskError::Request(GetError::Tls(TlsError::Certificate(why) | TlsError::Refused(why)))) => why,
+            other => panic!("{other:?}"),
+        };
+        assert!(reason.contains("secret"), "{reason}");
+    }
+    assert_shut_out(&member, 9, Some(Tls::from_secret(&steps[1])));
+}
+
+#[test]
+fn an_engine_refuses_a_secret_that_leaves_its_port_open() {
+    let mut config = Config::new(1, 0x1000);
+    config.listen = Listen::Address(([127, 0, 0, 1], 0).into());
+    config.tls = Some(Tls::from_secret(OLD));
+    assert!(Inputs::<()>::start(config).is_err_and(|error| error.to_string().contains("listen_tls")));
+}
