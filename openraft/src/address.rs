@@ -5,8 +5,8 @@ use openraft::{BasicNode, EmptyNode, NodeInfo};
 /// The address of a node of the cluster. Implement it for your own `Node` type.
 ///
 /// An address is `host:port`, or a URL that [`Transport::add_peer`](raftring::Transport::add_peer) accepts:
-/// `http://`, `https://`, `unix://` or `unixs://`. Several addresses are separated by commas. For a node
-/// without an address the application calls `add_peer` itself.
+/// `http://`, `https://`, `unix://` or `unixs://`. `host:port` has the scheme of this member's listener. Several addresses are
+/// separated by commas. For a node without an address, see [`Network::with_addresses`](crate::Network::with_addresses).
 pub trait NodeAddress {
     /// Returns the address.
     fn address(&self) -> &str;

@@ -62,6 +62,12 @@ impl<C: RaftTypeConfig, D> Connection<C, D> {
         Self { client: Arc::new(Client::new(network, target, address, appends)), own_id, data: PhantomData }
     }
 
+    /// True while raftring reaches this member. During a changeover, send over the former network otherwise.
+    #[must_use]
+    pub fn is_linked(&self) -> bool {
+        self.client.is_linked()
+    }
+
     fn error(&self, failure: Failure, action: RPCTypes) -> RPCError<C> {
         match (failure, self.own_id.get()) {
             (Failure::Timeout(timeout), Some(id)) => {

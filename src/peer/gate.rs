@@ -145,7 +145,7 @@ impl Gate {
         let (mut conn, deadline) = connected.await.ok()?;
         let _guard = peer.transport.deadlines.watch(conn.socket(), deadline);
         let mut request = Vec::with_capacity(256);
-        write_start_probe(&mut request, &transport.own, peer.shared.id, &url);
+        write_start_probe(&mut request, &transport.own.load_full(), peer.shared.id, &url);
         conn.write_all(request).await.ok()?;
         let start = Answer::read(&mut conn).await.ok()?.start()?;
         Some((start, Address { remote: conn.remote, url: Some(url) }))

@@ -115,6 +115,12 @@ impl<T> Remotes<T> {
         expired.iter().filter_map(|member| self.remotes.remove(member)).map(|remote| remote.value).collect()
     }
 
+    /// Removes a remote, unless the application has added it.
+    pub fn forget(&mut self, member: MemberId) -> Option<T> {
+        self.remotes.get(&member)?.used_at?;
+        self.remotes.remove(&member).map(|remote| remote.value)
+    }
+
     pub fn iter(&self) -> impl Iterator<Item = (MemberId, &T)> {
         self.remotes.iter().map(|(member, remote)| (*member, &remote.value))
     }

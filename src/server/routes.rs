@@ -30,7 +30,7 @@ impl Served<'_> {
             return Err(Refusal::Busy);
         }
         self.read_body(request, PROBE_BODY_BYTES_MAX).await?;
-        if asks_for_start(request, &self.endpoint.shared.own) {
+        if asks_for_start(request, &self.endpoint.shared.own.load_full()) {
             let mut response = self.no_content(request, false);
             add_start(&mut response.head, self.endpoint.shared.start);
             return Ok(response);
@@ -49,7 +49,7 @@ impl Served<'_> {
         request: &RequestHead<'_>,
     ) -> Result<Response, Refusal> {
         // This field tells an answer from the page of any other server.
-        let cluster = self.endpoint.shared.own.cluster.to_string();
+        let cluster = self.endpoint.shared.own.load_full().cluster.to_string();
         let serve = |question: Request, reply: Reply| {
             let responder = Responder::new(move |answer| {
                 if let Some(answer) = answer {

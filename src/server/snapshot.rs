@@ -49,7 +49,13 @@ impl Served<'_> {
         let shared = &self.endpoint.shared;
         let offset = shared.incoming.offset_of(from, identity);
         let mut head = Vec::with_capacity(256);
-        write_snapshot_offset(&mut head, &shared.own, request.version_minor, offset, now_unix_s());
+        write_snapshot_offset(
+            &mut head,
+            &shared.own.load_full(),
+            request.version_minor,
+            offset,
+            now_unix_s(),
+        );
         Ok(Response { head, body: Bytes::new(), keep_alive: false })
     }
 

@@ -146,10 +146,10 @@ run_installed_ctl() {
         bin/raftring-ctl verify --name notes notes.backup
 }
 
-# build_openraft_page <directory>: runs the first commands of the page, whose project has no lock file, beside this checkout.
+# build_openraft_page <directory>: creates and builds the project of the page, which has no lock file, beside this checkout.
 build_openraft_page() {
     local commands
-    commands=$(awk '/^```/ { if (is_open) exit; is_open = /^```sh/; next } is_open' docs/transport/openraft.md)
+    commands=$(sed -n '/^cargo new /,/^cargo build$/p' docs/transport/openraft.md)
     mkdir "$1" && ln -s "$PWD" "$1/raftring" && cd "$1" || return
     bash -ec "$commands" && [ -f map/Cargo.lock ]
 }

@@ -150,7 +150,8 @@ step_heavy_tests() {
 step_examples() {
     local example
     build_long_tests || return
-    for example in own_messages own_messages_on_tokio raft_rs_on_tokio two_members leader_on_cores three_nodes many_groups three_members; do
+    for example in own_messages own_messages_on_tokio raft_rs_on_tokio two_members leader_on_cores three_nodes many_groups three_members \
+        changeover changeover_09; do
         step "example $example" timeout 900 "$target/debug/examples/$example"
     done
 }

@@ -183,7 +183,11 @@ fn code_in_documents_is_that_of_an_example() {
     ] {
         assert_tidy(&documents::excerpts(of(page), of(example)));
     }
-    let openraft = either(&["openraft/examples/server/mod.rs", "openraft/examples/map/mod.rs"]);
+    let openraft = either(&[
+        "openraft/v09/examples/own_storage.rs",
+        "openraft/examples/changeover/main.rs",
+        "openraft/examples/map/mod.rs",
+    ]);
     assert_tidy(&documents::excerpts(of("docs/transport/openraft.md"), &openraft));
 }
 

@@ -14,7 +14,7 @@ use serde::de::DeserializeOwned;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncSeek, AsyncSeekExt};
 
 use crate::wire::{self, Unsendable};
-use crate::{Network, Pipeline, Version, urls};
+use crate::{Network, Pipeline, Version};
 
 /// The minimum timeout for the response to an append. openraft's timeout is a heartbeat interval, in which a
 /// disk may not have persisted the entries. Heartbeats decide whether the member is alive.
@@ -81,7 +81,7 @@ impl<V: Version> Client<V> {
         V::NodeId: Into<MemberId>,
     {
         let member = target.clone().into();
-        let not_added = network.add_member(member, urls(address)).err();
+        let not_added = network.add_member(member, network.urls(address)).err();
         Self { network: network.clone(), target, member, appends, not_added, left: AtomicUsize::new(0) }
     }
 
@@ -89,6 +89,20 @@ impl<V: Version> Client<V> {
     #[must_use]
     pub fn target(&self) -> &V::NodeId {
         &self.target
+    }
+
+    /// True while both links to the member are up.
+    #[must_use]
+    pub fn is_linked(&self) -> bool {
+        let transport = &self.network.transport;
+        StreamKind::ALL.into_iter().all(|kind| transport.is_linked(self.member, kind))
+    }
+
+    fn no_link(&self) -> Failure {
+        match self.network.causes.of(self.member) {
+            Some(cause) => self.unreachable(&format_args!("no link: {cause}")),
+            None => self.unreachable(&RequestError::NoLink),
+        }
     }
 
     pub(crate) fn unreachable(&self, reason: &dyn fmt::Display) -> Failure {
@@ -107,6 +121,7 @@ impl<V: Version> Client<V> {
             RequestError::Refused => {
                 self.unreachable(&"no response: its raft is not started, or has too many requests")
             }
+            RequestError::NoLink => self.no_link(),
             _ => self.unreachable(&error),
         }
     }
@@ -122,7 +137,7 @@ impl<V: Version> Client<V> {
         }
         match timeout::<V, _>(deadline, self.network.transport.until_linked(self.member, kind)).await {
             Some(Ok(())) => Ok(()),
-            _ => Err(self.unreachable(&RequestError::NoLink)),
+            _ => Err(self.no_link()),
         }
     }
 

@@ -58,6 +58,12 @@ impl<C: RaftTypeConfig> Connection<C> {
         Self { appends: Appends::new(Arc::clone(&entries), heartbeats), entries, own_id }
     }
 
+    /// True while raftring reaches this member. During a changeover, send over the former network otherwise.
+    #[must_use]
+    pub fn is_linked(&self) -> bool {
+        self.entries.is_linked()
+    }
+
     fn error<E: std::error::Error>(&self, failure: Failure, action: RPCTypes) -> Error<C, E> {
         match (failure, self.own_id.get()) {
             (Failure::Timeout(timeout), Some(id)) => {

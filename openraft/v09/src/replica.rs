@@ -6,7 +6,7 @@ use openraft::error::Fatal;
 use openraft::impls::OneshotResponder;
 use openraft::{Raft, RaftTypeConfig};
 use raftring::MemberId;
-use raftring_openraft_shared::{ForwardError, Outcome, Replica};
+use raftring_openraft_shared::{Addresses, ForwardError, Outcome, Replica};
 
 /// Waits until this raft has stopped, and returns why: a storage error, a panic, or `Raft::shutdown`.
 ///
@@ -23,13 +23,14 @@ pub async fn stopped<C: RaftTypeConfig>(raft: &Raft<C>) -> Fatal<C::NodeId> {
 /// The raft of this member.
 pub(crate) struct Local<C: RaftTypeConfig> {
     pub(crate) raft: Raft<C>,
+    pub(crate) addresses: Addresses<C::NodeId, C::Node>,
     /// Calls `Raft::client_write`, which exists only for some responders.
     write: fn(&Raft<C>, C::D) -> BoxFuture<'_, Outcome>,
 }
 
 impl<C: RaftTypeConfig> Clone for Local<C> {
     fn clone(&self) -> Self {
-        Self { raft: self.raft.clone(), write: self.write }
+        Self { raft: self.raft.clone(), addresses: self.addresses.clone(), write: self.write }
     }
 }
 
@@ -38,12 +39,20 @@ impl<C: RaftTypeConfig> Local<C> {
     where
         C: RaftTypeConfig<Responder = OneshotResponder<C>>,
     {
-        Self { raft, write: client_write }
+        Self { raft, addresses: Addresses::default(), write: client_write }
+    }
+
+    pub(crate) fn with_addresses(self, addresses: Addresses<C::NodeId, C::Node>) -> Self {
+        Self { addresses, ..self }
     }
 
     pub(crate) fn without_writes(raft: Raft<C>) -> Self {
         const REASON: &str = "the leader is served without writes";
-        Self { raft, write: |_, _| Box::pin(async { Outcome::Unsupported(REASON.to_owned()) }) }
+        Self {
+            raft,
+            addresses: Addresses::default(),
+            write: |_, _| Box::pin(async { Outcome::Unsupported(REASON.to_owned()) }),
+        }
     }
 }
 

@@ -22,8 +22,8 @@ use openraft::network::RPCOption;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine};
 use openraft::{
-    BasicNode, CommittedLeaderId, EntryPayload, LogId, Raft, RaftNetwork, RaftNetworkFactory, SnapshotPolicy,
-    Vote,
+    BasicNode, CommittedLeaderId, EntryPayload, LogId, Raft, RaftNetwork as Rpcs, RaftNetworkFactory,
+    SnapshotPolicy, Vote,
 };
 use power_cuts::{Cuts, Entry, Follower, SimulatedFile};
 use raftring::{Cores, CoresConfig, Fault, Injection, Side};
@@ -42,6 +42,10 @@ struct Member {
 }
 
 impl Member {
+    async fn campaign(&self) {
+        self.raft.trigger().elect().await.expect("it runs");
+    }
+
     /// Starts a member at a new address.
     async fn open(id: u64, cores: &Cores, disk: Disk) -> Self {
         let (config, address) = config(id);

@@ -1,0 +1,37 @@
+//! A member with a shared secret, as an existing application starts it. `Disk` and `Machine` stand in for its own storage.
+//!
+//!     (umask 077; openssl rand -hex 32 >cluster.secret)
+//!     cargo run -p raftring-openraft-09 --example own_storage -- 1 one.redb
+
+mod map;
+
+use std::error::Error;
+use std::sync::Arc;
+
+use openraft::Raft;
+use raftring::{Config, Cores, CoresConfig, Level, Listen, Tls, TracingObserver};
+use raftring_openraft_09::{Disk, Machine, Network, stopped};
+
+use map::{Map, Types as TypeConfig};
+
+#[tokio::main]
+async fn main() -> Result<(), Box<dyn Error>> {
+    let arguments = Vec::from_iter(std::env::args().skip(1));
+    let [id, file] = &arguments[..] else { return Err("give ID FILE".into()) };
+    let id: u64 = id.parse()?;
+    let log_store = Disk::open(file)?;
+    let state_machine = Machine::<TypeConfig, Map>::open(log_store.clone())?;
+    let raft_config = Arc::new(openraft::Config::default());
+
+    let mut config = Config::new(id, 0x1000); // all members have the same cluster ID
+    config.listen = Listen::Address("0.0.0.0:5001".parse()?);
+    config.listen_tls = true;
+    config.tls = Some(Tls::from_secret_file("cluster.secret"));
+    config.observer = Arc::new(TracingObserver::spawn(Level::Info)?);
+    let cores = Cores::start(&CoresConfig::unpinned(1))?; // one I/O thread
+    let network = Network::<TypeConfig>::start(config, &cores)?;
+    let raft = Raft::new(id, raft_config, network.clone(), log_store, state_machine).await?;
+    network.serve(raft.clone());
+
+    Err(format!("raft has ended: {}", stopped(&raft).await).into())
+}
