@@ -358,20 +358,19 @@ impl Config {
         wrong(setting, advice.to_owned())
     }
 
-    /// Refuses a shared secret that protects no listener. An engine and the openraft adapters call this when they start. A bare
+    /// Refuses a shared secret beside an open main listener. An engine and the openraft adapters call this when they start. A bare
     /// transport does not, because it may only dial with the secret while its cluster moves to TLS.
     ///
     /// # Errors
-    /// If there are listeners, and none has TLS.
+    /// If `listen` has no TLS, or if there are only `listen_urls` and none has TLS.
     #[doc(hidden)]
     pub fn validate_secret(&self) -> Result<(), ConfigError> {
-        let listens = !matches!(self.listen, Listen::Nowhere);
         let is_open = |url: &String| PeerUrl::parse(url).is_ok_and(|url| !url.scheme().is_secure());
-        let has_only_open = !(listens && self.listen_tls) && self.listen_urls.iter().all(is_open);
-        if self.tls.as_ref().is_some_and(Tls::has_secret)
-            && has_only_open
-            && (listens || !self.listen_urls.is_empty())
-        {
+        let is_unprotected = match self.listen {
+            Listen::Nowhere => !self.listen_urls.is_empty() && self.listen_urls.iter().all(is_open),
+            _ => !self.listen_tls,
+        };
+        if is_unprotected && self.tls.as_ref().is_some_and(Tls::has_secret) {
             let advice = "the secret would not protect this member's port: set this to true".to_owned();
             return Err(ConfigError { setting: "listen_tls", advice });
         }

@@ -31,7 +31,7 @@ pub(crate) struct ClientSubject {
 ///
 /// A certificate whose subject has `OU=raftring-read-only` cannot act as a member. Its client can only send GET and HEAD requests
 /// to the application's routes.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 #[non_exhaustive]
 pub struct Tls {
     /// The certificate of this member, followed by any intermediate certificates. It is the server
@@ -85,6 +85,34 @@ pub struct Tls {
     pub(crate) in_memory: Vec<InMemory>,
 }
 
+/// It omits `secret_file`, which may have the secret itself by mistake.
+impl fmt::Debug for Tls {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Tls")
+            .field("cert_file", &self.cert_file)
+            .field("key_file", &self.key_file)
+            .field("client_cert_file", &self.client_cert_file)
+            .field("client_key_file", &self.client_key_file)
+            .field("trusted_ca_file", &self.trusted_ca_file)
+            .field("client_cert_auth", &self.client_cert_auth)
+            .field("crl_file", &self.crl_file)
+            .field("allowed_cn", &self.allowed_cn)
+            .field("allowed_hostname", &self.allowed_hostname)
+            .field("skip_client_san_verification", &self.skip_client_san_verification)
+            .field("server_name", &self.server_name)
+            .field("min_version", &self.min_version)
+            .field("cipher_suites", &self.cipher_suites)
+            .field("handshake_timeout", &self.handshake_timeout)
+            .field("watch_interval", &self.watch_interval)
+            .field("insecure", &self.insecure)
+            .field("verifier", &self.verifier)
+            .field("vocabulary", &self.vocabulary)
+            .field("has_secret", &self.has_secret())
+            .field("in_memory", &self.in_memory)
+            .finish_non_exhaustive()
+    }
+}
+
 /// What the application has given in place of a file. It counts while the setting names no file.
 #[derive(Clone)]
 #[cfg_attr(not(feature = "rustls"), expect(dead_code, reason = "only a build with TLS reads it"))]
@@ -130,6 +158,7 @@ impl Tls {
     }
 
     /// Admits only members and clients that have the secret in this file, with TLS 1.3. They need no CA, host names or clocks that agree.
+    /// Like any TLS, it does not protect a listener or a peer whose URL begins with `http://`.
     ///
     /// Make the secret with `openssl rand -hex 32`; a short one is refused. During a rotation, a second line has another secret that is
     /// accepted too. Spaces and line breaks around a secret are no part of it.
@@ -239,7 +268,7 @@ pub enum TlsError {
     /// `Config::tls` is not set, or the crate was built without the feature `tls`.
     #[error(
         "TLS: {}",
-        if cfg!(feature = "tls") { "set `Config::tls`" } else { "build raftring with the feature `tls`" }
+        if cfg!(feature = "rustls") { "set `Config::tls`" } else { "build raftring with the feature `tls`" }
     )]
     NotConfigured,
     /// The other end speaks plain HTTP.

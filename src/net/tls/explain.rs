@@ -68,7 +68,8 @@ fn explain_alert(alert: AlertDescription, vocabulary: Vocabulary) -> TlsError {
 }
 
 fn no_common_version(vocabulary: Vocabulary) -> String {
-    format!("the other end supports no version of TLS that {} allows", vocabulary.name("min_version"))
+    let setting = vocabulary.name("min_version");
+    format!("the other end supports no version of TLS that {setting} allows; a shared secret needs TLS 1.3")
 }
 
 fn explain_incompatible(reason: &PeerIncompatible, vocabulary: Vocabulary) -> String {

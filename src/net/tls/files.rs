@@ -235,7 +235,7 @@ fn is_safe_to_show(path: &Path) -> bool {
 
 /// False if the setting may have a secret in place of a path. Unlike a key, a secret may have a dot.
 fn is_no_secret(path: &Path) -> bool {
-    let is_in_directory = path.parent().is_some_and(|it| it.file_name().is_some() && it.is_dir());
+    let is_in_directory = path.ancestors().skip(1).any(|it| it.file_name().is_some() && it.is_dir());
     fs::symlink_metadata(path).is_ok() || is_in_directory || path.as_os_str().len() < SECRET_CHARACTERS_MIN
 }
 

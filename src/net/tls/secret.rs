@@ -9,6 +9,7 @@
 //! so names, addresses and clocks do not matter.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 
 use rcgen::{CertificateParams, DistinguishedName, DnType, KeyPair, PKCS_ED25519, PublicKeyData};
 use rustls::crypto::CryptoProvider;
@@ -75,6 +76,9 @@ pub(super) fn derive(
 ) -> Result<(CertifiedKey, AcceptedKeys), TlsFileError> {
     let text = Tls::pem_text(file.contents());
     let secrets = Vec::from_iter(text.lines().filter(|line| !line.is_empty()));
+    if secrets.iter().any(|secret| Path::new(secret).exists()) {
+        return Err(file.error("it is the path of a file: give that path to `Tls::from_secret_file`"));
+    }
     check_strength(&secrets).map_err(|problem| file.error(format!("{problem}: {HOW_TO_MAKE}")))?;
     let keys = Vec::from_iter(secrets.iter().map(|secret| derive_key(secret, provider)));
     let mut fields = CertificateParams::default();
@@ -92,7 +96,11 @@ fn check_strength(secrets: &[&str]) -> Result<(), String> {
     if secrets.is_empty() {
         return Err("it is empty".to_owned());
     }
-    if !secrets.iter().flat_map(|secret| secret.bytes()).all(|byte| byte.is_ascii_graphic() || byte == b' ') {
+    // A comment or a sentence would be the same at all members, so no failure would reveal it.
+    if secrets.iter().any(|secret| secret.starts_with('#') || secret.contains(' ')) {
+        return Err("a secret has no spaces, and its file has no comments".to_owned());
+    }
+    if !secrets.iter().flat_map(|secret| secret.bytes()).all(|byte| byte.is_ascii_graphic()) {
         return Err("a secret must be ASCII text".to_owned());
     }
     if secrets.len() > SECRETS_MAX {

@@ -759,11 +759,16 @@ fn a_weak_secret_is_refused_and_none_is_printed() {
         (format!("{SECRET}\nhunter2"), "second line"),
         (format!("{SECRET}\n").repeat(3), "3 lines"),
         (format!("{SECRET}\u{1}"), "ASCII"),
+        (format!("# The secret of the production cluster.\n{SECRET}"), "no comments"),
     ] {
         assert_error(&Tls::from_secret(secret), &["secret: ", problem, "openssl rand -hex 32"]);
     }
-    let mistaken = Tls::from_secret_file(format!("{SECRET}.key")).validate().expect_err("it is no file");
-    assert!(!format!("{mistaken} {mistaken:?} {:?}", Tls::from_secret(SECRET)).contains("0123"));
+    let mistaken = Tls::from_secret_file(format!("{SECRET}.key"));
+    let error = mistaken.validate().expect_err("it is no file");
+    assert!(!format!("{error} {error:?} {mistaken:?} {:?}", Tls::from_secret(SECRET)).contains("0123"));
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/src/net/tls/secret.rs");
+    assert_error(&Tls::from_secret(path), &["path of a file", "from_secret_file"]);
+    assert_error(&Tls::from_secret_file(format!("{path}.d/not/mounted")), &["not/mounted"]);
     assert_error(
         &Tls { insecure: true, ..Tls::from_secret(SECRET) },
         &["insecure: not together with a secret"],
