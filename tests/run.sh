@@ -31,11 +31,11 @@ short_steps() {
 # These three steps are `--long`, and the jobs of the workflow.
 step_checks() {
     need protoc protobuf-compiler
-    run scripts dependencies lints features rust_version
+    run scripts dependencies lints features rust_version signatures
 }
 
 step_simulators() {
-    run instructions perf_script member_simulator
+    run instructions perf_script member_simulator changed_models
 }
 
 step_processes() {
@@ -53,7 +53,7 @@ long_steps() {
 }
 
 release_steps() {
-    run rustdoc unpublished benchmarks fuzz_targets musl go other_features packages dependents latest_openraft lowest_versions signatures
+    run rustdoc unpublished benchmarks fuzz_targets musl go other_features packages dependents latest_openraft lowest_versions
     run models simulations exhaustive heavy_tests etcd old_upgrades deployment supervisors redis_clients
 }
 

@@ -1,5 +1,8 @@
 # Compares the public items of the published libraries with those of the latest release.
 
+# The commit of 0.8.0, which has all items of the releases before it.
+signatures_release=9aaea501
+
 # describe_libraries <workspace> <directory>: puts rustdoc's JSON of each published library into that directory.
 describe_libraries() {
     local build=$target/signatures
@@ -13,8 +16,8 @@ describe_libraries() {
 
 # The wrapper changes the hashes of the release's own crates, whose files would otherwise replace those of today's crates.
 describe_release() {
-    local source=$target/signatures/$latest_release
-    mkdir -p "$source" && git archive "$latest_release" | tar -x -C "$source" &&
+    local source=$target/signatures/$signatures_release
+    mkdir -p "$source" && git archive "$signatures_release" | tar -x -C "$source" &&
         with RUSTC_WORKSPACE_WRAPPER="$(command -v env)" describe_libraries "$source" "$logs/released"
 }
 
@@ -24,21 +27,32 @@ install_semver_checks() {
     command -v cargo-semver-checks >/dev/null || cargo install --debug --locked --root "$root" cargo-semver-checks@0.47.0
 }
 
+# rustdoc's JSON has no stable format, so both sides are described by the same toolchain.
 step_signatures() {
     local name libraries=()
+    for name in "${published[@]}"; do
+        [ "$name" = raftring-ctl ] || libraries+=("$name")
+    done
+    step "the items of $signatures_release" describe_release &&
+        step "today's items" without_clippy describe_libraries . "$logs/today" || return
+    for name in "${libraries[@]//-/_}"; do
+        step "signatures of $name" tests/tools/signatures.py "$logs"/{released,today}/"$name.json"
+    done
+    [ "$all" = 0 ] || check_semver "${libraries[@]//-/_}"
+}
+
+# cargo-semver-checks has further rules, but its build takes too long for CI.
+check_semver() {
+    local name
     if ! install_semver_checks; then
         skip "signatures: cargo-semver-checks is missing, and cannot be installed"
         return
     fi
-    for name in "${published[@]}"; do
-        [ "$name" = raftring-ctl ] || libraries+=("$name")
-    done
-    step "the items of $latest_release" describe_release && step "today's items" describe_libraries . "$logs/today" || return
     # A name that has only left the docs still works.
     sed -i 's/#\[doc(hidden)\]/#[doc(inline)]/g' "$logs"/today/*.json
-    for name in "${libraries[@]//-/_}"; do
+    for name; do
         # Without the release type, a version 0.8.0 would be allowed to break everything.
-        step "signatures of $name" cargo semver-checks --release-type minor \
+        step "semver of $name" cargo semver-checks --release-type minor \
             --baseline-rustdoc "$logs/released/$name.json" --current-rustdoc "$logs/today/$name.json"
     done
 }

@@ -27,6 +27,7 @@ mod processes;
 mod readiness;
 mod recovery;
 mod released_routes;
+mod released_values;
 mod restores;
 mod shards;
 mod snapshots;

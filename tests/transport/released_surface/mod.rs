@@ -5,7 +5,6 @@
 //! |---|---|
 //! | `host.rs` | the traits that an application implements: with the required methods only, and with all |
 //! | `settings.rs` | every setting by name and type, and its default |
-//! | `handles.rs` | every method of `Transport`, `Cores` and the other handles with its signature |
 //! | `values.rs` | structs that are built literally, enums that are matched without a wildcard |
 //! | `events.rs` | events and errors, each variant with all its fields |
 //! | `messages.rs` | `raftpb` and ids |
@@ -15,10 +14,11 @@
 //! | `engine.rs` | the feature `raft-rs` |
 //! | `engine_links.rs` | the hello and the frames of an engine's own messages, as bytes on a socket |
 //! | `credits.rs`, `closing.rs`, `compression.rs` | what 0.7.0 has added to links and snapshots, as bytes on a socket |
-//! | `api/` | every documented item of releases 03b039b to 0.7.0, with its signature |
+//! | `engine_api.rs` | defaults and values for engines, and which futures are `Send` |
+//!
+//! `tests/run.sh signatures` compares the signatures of all public items.
 #![allow(deprecated, reason = "names of the release keep working when there are better ones")]
 
-mod api;
 pub(crate) mod closing;
 mod cluster;
 #[cfg(feature = "zstd")]
@@ -26,9 +26,9 @@ mod compression;
 mod credits;
 #[cfg(feature = "raft-rs-any-codec")]
 mod engine;
+mod engine_api;
 mod engine_links;
 mod events;
-mod handles;
 mod host;
 mod messages;
 mod metrics;

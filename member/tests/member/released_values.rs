@@ -1,9 +1,9 @@
-//! The kinds of errors, the exit codes and the JSON of cures in 0.5.0, on which programs, alerts and supervisors rely.
+//! The defaults, the kinds of errors, the exit codes and the JSON of cures, on which programs, alerts and supervisors rely.
 
 use std::io;
 use std::sync::Arc;
 
-use raftring_member::{Error, Failure, MoveObstacle, Problem, Refusal};
+use raftring_member::{Compression, Config, Cure, Error, Failure, MoveObstacle, Problem, Refusal};
 
 fn text() -> String {
     "a".to_owned()
@@ -153,7 +153,6 @@ fn the_kinds_of_problems() {
 #[cfg(feature = "serde")]
 #[test]
 fn the_json_of_cures() {
-    use raftring_member::Cure;
     use serde_json::json;
 
     for (cure, released) in [
@@ -213,4 +212,54 @@ fn the_json_of_cures() {
     ] {
         assert_eq!(serde_json::from_value::<Cure>(released).expect("a cure"), cure);
     }
+}
+
+#[test]
+fn the_kinds_of_the_later_refusals_and_problems() {
+    for (refusal, kind) in [
+        (
+            Refusal::NeedsFailedReplicas { shard: 7, urls: vec![text()], cause: text() },
+            "needs_failed_replicas",
+        ),
+        (Refusal::ReplicaIsDown(text()), "replica_is_down"),
+        (Refusal::ReplicaIsBehind(text()), "replica_is_behind"),
+    ] {
+        assert_eq!(refusal.kind(), kind);
+        assert!(!refusal.is_transient(), "{kind}");
+    }
+    assert_eq!(Problem::NoReplicaToCopy { shard: Some(7) }.kind(), "no_replica_to_copy");
+    assert_eq!(Problem::NoReplicaToCopy { shard: None }.kind(), "no_replica_to_copy");
+    assert_eq!(Problem::LaggingMember(text()).kind(), "lagging_member");
+}
+
+#[test]
+fn the_json_of_the_later_cures() {
+    use serde_json::json;
+
+    for (cure, released) in [
+        (Cure::ChooseSource { shard: 7 }, json!({"action": "choose_source", "shard": 7})),
+        (
+            Cure::RecoverWithout { shard: 7, urls: vec!["a".to_owned()] },
+            json!({"action": "recover_without", "shard": 7, "urls": ["a"]}),
+        ),
+        (Cure::ChooseDirectory, json!({"action": "choose_directory"})),
+    ] {
+        assert_eq!(json!(cure), released);
+        assert_eq!(serde_json::from_value::<Cure>(released).expect("a cure"), cure);
+    }
+}
+
+#[cfg(feature = "serde")]
+#[test]
+fn the_json_of_the_later_problems() {
+    use serde_json::json;
+
+    assert_eq!(json!(Problem::NoReplicaToCopy { shard: Some(7) }), json!({"NoReplicaToCopy": {"shard": 7}}));
+    assert_eq!(json!(Problem::LaggingMember("a".to_owned())), json!({"LaggingMember": "a"}));
+}
+
+#[test]
+fn compression_is_off_by_default() {
+    assert_eq!(Config::new("shop", "http://a:1", ["http://a:1"]).compression, Compression::Off);
+    assert_eq!(Compression::default(), Compression::Off);
 }
