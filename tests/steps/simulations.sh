@@ -65,6 +65,11 @@ step_models() {
         --config profile.release.package.generator.opt-level=2 models::
 }
 
+# The checks of the latest release have run the models, so CI runs them only if their code differs from that release.
+step_changed_models() {
+    [ "$all" = 1 ] || git diff --quiet "$signatures_release" -- src/sync src/buf src/primitives.rs src/models.rs || step_models
+}
+
 step_exhaustive() {
     step "simulator, 10,000 seeds" with "${quickly_built[@]}" RAFTRING_SIM_SEEDS=10000 cargo test --package raftring --release \
         --features test-support,tokio,zstd --locked --test sim -- --ignored --nocapture
