@@ -1,1 +1,74 @@
-../../tests/faults/run.sh
+#!/usr/bin/env bash
+# Tests raftring-member with real processes under faults. See README.md beside this file.
+#
+#   run.sh ci                    what CI runs
+#   run.sh all                   the same with three more seeds
+#   run.sh -jobs 6 1..101        the seeds 1 to 100, six at a time
+#   run.sh 17 hello failover     any seeds and cases
+#   run.sh -shards 1..21         the seeds 1 to 20, with shards
+#   run.sh -spread 1..21         the same with spread shards
+#   run.sh -optimized ...        as the first argument: an optimized server, with debug assertions
+#
+# The exit status is 0 if all runs pass, and 77 if this machine cannot run them.
+set -euo pipefail
+
+here=$(dirname "$(realpath "$0")")
+target=$(realpath -m "${CARGO_TARGET_DIR:-$here/../../target}")
+output=$target/faults
+PATH=$PATH:/usr/sbin:/sbin
+
+missing() {
+    echo "tests/faults/run.sh needs $1" >&2
+    exit 77
+}
+
+need() {
+    command -v "$1" >/dev/null || missing "$1 (Debian: apt-get install $2)"
+}
+
+[ "$(id -u)" = 0 ] || missing "root, to create network namespaces"
+need ip iproute2
+need tc iproute2
+need ss iproute2
+need nft nftables
+need cc gcc
+need go golang-go
+go list math/rand/v2 iter >/dev/null 2>&1 || missing "Go 1.23 or later"
+unshare --net --mount --pid --fork --mount-proc true 2>/dev/null || missing "the permission to create namespaces"
+unshare --net sh -c 'ip link add v0 type veth peer name v1 && tc qdisc add dev v0 root tbf rate 1mbit burst 16k limit 16k &&
+    nft add table faults' 2>/dev/null || missing "a kernel with veth, tbf and nftables"
+
+build() {
+    cargo build --quiet --locked --manifest-path "$here/../../Cargo.toml" --target-dir "$target" \
+        --bin raftring-faults-server "$@"
+}
+
+if [ "${1-}" = -optimized ]; then
+    shift
+    build --package raftring-faults-server --profile optimized
+    built=$target/optimized
+else
+    # With an example selected, cargo resolves features as `cargo test` does, and reuses what that has built.
+    build --example without_io_uring
+    built=$target/debug
+fi
+mkdir -p "$output"
+cp --remove-destination "$built/raftring-faults-server" "$output/server"
+cc -O -Wall -shared -fPIC -o "$output/disk.so" "$here/disk.c"
+cd "$here/judge"
+export CGO_ENABLED=0
+go build -o "$output/judge" .
+
+if [[ $* = ci || $* = all ]]; then
+    "$(go env GOROOT)/bin/gofmt" -d . | (! grep .)
+    go vet .
+    go test .
+    # With `all`, the seeds of each kind of member have every family of faults and every operation between them.
+    shards=(1 9 12) spread=(296 880)
+    [ "$*" = all ] || shards=(9) spread=(296)
+    (cd "$output" && ./judge -jobs 1 -shards "${shards[@]}" stale-read)
+    (cd "$output" && ./judge -jobs 2 -spread "${spread[@]}" zone majority-cut-off majority-killed dead-member)
+    set -- 3 6 9 24 hello slow-link live-leader no-room stale-read
+fi
+cd "$output"
+exec ./judge "$@"
