@@ -77,9 +77,9 @@ if has --tls || has tls || has figures || has follow; then
     features=
 fi
 
-# build_go <name> <folder> <package>
+# build_go <name> <directory> <package>
 build_go() (
-    cd "$root/perf/rivals/$2"
+    cd "$root/$2"
     go build -trimpath -o "$target/$1" "$3"
 )
 
@@ -101,7 +101,7 @@ build_rivals() {
             if ! command -v go >/dev/null 2>&1; then
                 say "Go is not installed, so go-rafthttp is SKIPPED: install Go to compare"
                 continue
-            elif ! build_go go-rafthttp go-rafthttp .; then
+            elif ! build_go go-rafthttp perf/rivals/go-rafthttp .; then
                 say "go-rafthttp did not build, so it is SKIPPED: see the error above"
                 continue
             fi
@@ -122,7 +122,7 @@ compare_servers() {
         exit 1
     fi
     build --package raft_server
-    build_go go-writes go-writes .
+    build_go go-writes perf/rivals/go-writes .
     while [ "${1-}" = --member ] || [ "${1-}" = --slow-disk ]; do shift; done
     if has --member; then
         build --package raftring-member-bench
@@ -136,7 +136,7 @@ compare_servers() {
             --slow-sync "$target/slow_sync.so" "$@"
     fi
     set -- --http "raftring=$programs/raft_server" --dir "$target/go-writes-data" "$@"
-    if build_go etcd-3.6 go-writes go.etcd.io/etcd/server/v3; then
+    if build_go etcd-3.6 perf/rivals/go-writes go.etcd.io/etcd/server/v3; then
         set -- --etcd "etcd-3.6=$target/etcd-3.6" "$@"
     else
         say "etcd 3.6 did not build, so it is SKIPPED: see the error above"
@@ -151,83 +151,8 @@ compare_servers() {
     exec "$target/go-writes" "$@"
 }
 
-# Prints the values of this flag, one a line.
-values_of() {
-    printf '%s' "$arguments" | sed -n "s/^$1=//p; /^$1\$/{n;p;}"
-}
-
-# Builds today's load program with the raftring-member of this commit, and with today's dependencies and profiles.
-build_load_of() {
-    if ! hash=$(git -C "$root" rev-parse --quiet --verify --short "$1^{commit}"); then
-        say "this checkout has no commit $1: check the name, or run git fetch --unshallow"
-        exit 2
-    fi
-    shards=
-    if has --shards; then
-        shards=shards
-        if ! git -C "$root" cat-file -e "$hash:member/src/shards" 2>/dev/null; then
-            say "commit $1 has no shards: give a later commit, or leave out --shards"
-            exit 2
-        fi
-    fi
-    source=$target/member-commits/$hash
-    mkdir -p "$source"
-    git -C "$root" archive "$hash" | tar -x -C "$source"
-    # The load program names raftring-member by a relative path, so it is as deep in the tree as today.
-    load=$source/benches/member/earlier-load
-    mkdir -p "$load"
-    ln -sfn "$root/benches/member/load/src" "$load/src"
-    cp "$root/Cargo.lock" "$load/"
-    {
-        sed "s/^name = .*/name = \"raftring-member-load-$hash\"/" "$root/benches/member/load/Cargo.toml"
-        echo '[workspace]'
-        # Cargo would warn of the settings for single packages, most of which this build lacks.
-        sed -n '/^\[profile\..*\.package\]/,/^$/d; /^\[profile\./,$p' "$root/Cargo.toml"
-    } >"$load/Cargo.toml"
-    build --manifest-path "$load/Cargo.toml" --package "raftring-member-load-$hash" --no-default-features --features "$shards"
-}
-
-# Builds the load program of raftring-member, and the harness as $program. With --help it only runs the harness
-# with these arguments.
-build_harness() {
-    # The harness sleeps during a measurement, so it is not worth optimising.
-    (cd "$root" && cargo build --package raftring-perf --no-default-features)
-    program=$target/debug/raftring-perf
-    if has --help || has -h; then exec "$program" "$@"; fi
-    build --package raftring-member-load
-}
-
-# Compares raftring-member with other libraries. Flags as in `perf/run.sh member --help`.
-compare_libraries() {
-    build_harness member --help
-    set -- --program "member=$programs/raftring-member-load" --program "floor=$programs/raftring-member-load" "$@"
-    for commit in $(values_of --commit | tr , '\n'); do
-        build_load_of "$commit"
-        set -- --program "$commit=$programs/raftring-member-load-$hash" "$@"
-    done
-    if has --systems && ! values_of --systems | grep -qE 'dragonboat|hashicorp'; then
-        : # Nothing needs Go.
-    elif ! command -v go >/dev/null 2>&1; then
-        say "Go is not installed, so dragonboat and hashicorp/raft are SKIPPED: install Go to compare"
-    elif build_go go-libraries go-libraries .; then
-        set -- --program "dragonboat=$target/go-libraries" --program "hashicorp=$target/go-libraries" "$@"
-    else
-        say "go-libraries did not build, so dragonboat and hashicorp/raft are SKIPPED: see the error above"
-    fi
-    has --dir || set -- --dir "$target" "$@"
-    exec "$program" member --build "$profile" "$@"
-}
-
 case ${1-} in -h | --help) sed -n '2,/^[^#]/s/^# \{0,1\}//p' "$0" ;; esac
-if [ "${1-}" = member ]; then
-    shift
-    compare_libraries "$@"
-fi
-if [ "${1-}" = spread ]; then
-    build_harness "$@"
-    shift
-    exec "$program" spread --program "$programs/raftring-member-load" "$@"
-fi
+case ${1-} in member | spread) . "$root/member/benches/commands.sh" ;; esac
 if [ "${1-}" = servers ]; then
     shift
     compare_servers "$@"

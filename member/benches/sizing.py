@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Measures the peak memory, disk space, threads and descriptors of real members, for docs/member/sizing.md.
+"""Measures the peak memory, disk space, threads and descriptors of real members, for member/docs/sizing.md.
 
 Three processes of an example fill a state and write all of it twice more. One is then killed, misses two further passes,
 and catches up. Last, a fourth member joins during one more pass. The data directories are in TMPDIR.

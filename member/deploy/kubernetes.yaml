@@ -1,4 +1,4 @@
-# A cluster in three zones, with one member in each at first. See docs/member/deployment.md.
+# A cluster in three zones, with one member in each at first. See member/docs/deployment.md.
 apiVersion: v1
 kind: Service
 metadata:
@@ -113,7 +113,7 @@ items:
                   periodSeconds: 3
                   timeoutSeconds: 3
                   failureThreshold: 3
-                # docs/member/sizing.md has the rules. A pod cannot set its limit on file descriptors.
+                # member/docs/sizing.md has the rules. A pod cannot set its limit on file descriptors.
                 resources:
                   requests: {cpu: 500m, memory: 1Gi}
                 securityContext:

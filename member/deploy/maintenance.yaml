@@ -1,5 +1,5 @@
 # A pod with the volume and the settings of kv-a-0, for a restore or a recovery while the StatefulSets have no pods.
-# See docs/member/deployment.md.
+# See member/docs/deployment.md.
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:

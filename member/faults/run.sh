@@ -18,7 +18,7 @@ output=$target/faults
 PATH=$PATH:/usr/sbin:/sbin
 
 missing() {
-    echo "tests/faults/run.sh needs $1" >&2
+    echo "member/faults/run.sh needs $1" >&2
     exit 77
 }
 

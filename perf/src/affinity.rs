@@ -122,7 +122,7 @@ impl Topology<'_> {
 }
 
 /// The CPUs that this process may use, in their order.
-pub(crate) fn allowed() -> Result<Vec<usize>> {
+pub fn allowed() -> Result<Vec<usize>> {
     let allowed = sched_getaffinity(None).context("cannot ask which cores this process may use")?;
     Ok((0..CpuSet::MAX_CPU).filter(|&core| allowed.is_set(core)).collect())
 }

@@ -15,8 +15,6 @@ pub use crate::followers::Followers;
 use crate::followers::{FOLLOWERS_MAX, Ports};
 use crate::measure::floor::link::Wait;
 use crate::measure::plan::{Host, Mode, PROPOSALS_PER_CALL, Pace, Plan, RATE_MAX, Receive, Sending, WINDOW};
-use crate::member::MemberArgs;
-use crate::member::spread::SpreadArgs;
 use crate::quantity::{count, duration, mebibytes, rate, size, size_in_memory};
 use crate::results::export::Files;
 use crate::results::report::OWN_NAME;
@@ -76,9 +74,17 @@ pub enum Command {
     /// The same as `compare --suite tls`.
     Tls(TurnsArgs),
     /// Measures durable writes and linearizable reads of raftring-member beside dragonboat and hashicorp/raft.
-    Member(MemberArgs),
+    Member(Forwarded),
     /// Measures raftring-member with spread shards. Without a scenario it runs all but soak.
-    Spread(SpreadArgs),
+    Spread(Forwarded),
+}
+
+/// The arguments of `raftring-member-perf`, which has the benchmarks of the member.
+#[derive(Args, Clone, Debug)]
+#[command(disable_help_flag = true)]
+pub struct Forwarded {
+    #[arg(allow_hyphen_values = true, trailing_var_arg = true)]
+    arguments: Vec<std::ffi::OsString>,
 }
 
 /// The flags of every load. The programs of other transports take the same flags.

@@ -97,7 +97,7 @@ fn own_ns() -> u64 {
 }
 
 /// The CPU time of a running process and of its children that have ended, in nanoseconds.
-pub(crate) fn cpu_ns_of(pid: u32) -> u64 {
+pub fn cpu_ns_of(pid: u32) -> u64 {
     process_ns(&fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default(), WITH_CHILDREN)
 }
 

@@ -13,7 +13,7 @@ use signal_hook::low_level::emulate_default_handler;
 use crate::output::complain;
 
 /// A long wait calls [`check`] at this interval.
-pub(crate) const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+pub const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The signal that [`deferring`] has caught, or zero.
 static CAUGHT: LazyLock<Arc<AtomicUsize>> = LazyLock::new(Arc::default);
@@ -63,13 +63,13 @@ pub fn deferring(command: impl FnOnce() -> Result<()>) -> Result<()> {
 }
 
 /// Fails if a signal has been deferred.
-pub(crate) fn check() -> Result<()> {
+pub fn check() -> Result<()> {
     ensure!(CAUGHT.load(Ordering::Relaxed) == 0, "interrupted by a signal");
     Ok(())
 }
 
 /// Sleeps for `time`, and fails early if a signal has been deferred.
-pub(crate) fn sleep(time: Duration) -> Result<()> {
+pub fn sleep(time: Duration) -> Result<()> {
     let began = Instant::now();
     while let Some(left) = time.checked_sub(began.elapsed()) {
         check()?;

@@ -16,7 +16,7 @@ fn make_target(name: &str, program: &str) -> PathBuf {
     ["cargo", "go"].iter().for_each(|tool| make_program(&target.join(tool), "exit 0"));
     make_program(&target.join("release/raftring-perf"), program);
     make_program(&target.join("lto/raftring-perf"), program);
-    make_program(&target.join("debug/raftring-perf"), program);
+    make_program(&target.join("debug/raftring-member-perf"), program);
     target
 }
 

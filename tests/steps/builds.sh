@@ -80,10 +80,10 @@ step_go() {
     local module
     step "perf/slow_sync.c" cc -Wall -Werror -fsyntax-only perf/slow_sync.c
     if ! command -v go >/dev/null; then
-        skip "the Go programs in perf/rivals: Go is not installed"
+        skip "the baselines in Go: Go is not installed"
         return
     fi
-    for module in perf/rivals/*/go.mod; do
+    for module in {perf/rivals,member/benches}/*/go.mod; do
         step "${module%/go.mod}" test_go "${module%/go.mod}"
     done
 }

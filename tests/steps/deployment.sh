@@ -1,4 +1,4 @@
-# The recipes in deploy/.
+# The recipes in member/deploy/.
 
 step_deployment() {
     build_tests && build_unpublished || return
@@ -16,7 +16,7 @@ step_deployment() {
 
 # The program must exist. An unknown key is only a warning, so any line about the unit is a failure.
 verify_unit() {
-    sed "s|/usr/local/bin/kv-server|$target/debug/raftring-redis|" deploy/kv.service >"$logs/kv.service"
+    sed "s|/usr/local/bin/kv-server|$target/debug/raftring-redis|" member/deploy/kv.service >"$logs/kv.service"
     local output status=0
     output=$(systemd-analyze verify "$logs/kv.service" 2>&1) || status=1
     echo "$output"
@@ -30,7 +30,7 @@ install_schemas() {
 
 run_manifests() {
     local status=0
-    PYTHONDONTWRITEBYTECODE=1 "$target/tools/kubernetes/bin/python" deploy/tests/kubernetes.py \
+    PYTHONDONTWRITEBYTECODE=1 "$target/tools/kubernetes/bin/python" member/deploy/tests/kubernetes.py \
         "$target"/debug/raftring-{redis,ctl} || status=$?
     [[ $status = 77 && ${RAFTRING_REQUIRE_NETWORK_NAMESPACES-} != 1 ]] || return $status
     skip "the pods of the Kubernetes manifests: no network namespaces here (they need root and iproute2)"
@@ -38,13 +38,13 @@ run_manifests() {
 
 step_supervisors() {
     local tree=$target/tools/debian
-    if [ "$(id -u)" != 0 ] || ! grep -q :memory: /proc/self/cgroup || ! deploy/tests/isolate.sh true; then
+    if [ "$(id -u)" != 0 ] || ! grep -q :memory: /proc/self/cgroup || ! member/deploy/tests/isolate.sh true; then
         skip "systemd and podman: they need root, namespaces and cgroups v1"
     elif ! install_supervisors || ! install_system "$tree"; then
         skip "systemd and podman: their packages cannot be installed (they need apt-get and debootstrap)"
     elif build_tests && build_unpublished; then
-        step "systemd" deploy/tests/isolate.sh deploy/tests/systemd.sh "$tree" "$target/debug"
-        step "containers" deploy/tests/isolate.sh deploy/tests/containers.sh "$tree" "$target/debug"
+        step "systemd" member/deploy/tests/isolate.sh member/deploy/tests/systemd.sh "$tree" "$target/debug"
+        step "containers" member/deploy/tests/isolate.sh member/deploy/tests/containers.sh "$tree" "$target/debug"
     fi
 }
 

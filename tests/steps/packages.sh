@@ -48,7 +48,7 @@ check_packages() {
 readme_program() {
     awk -v text="$1" '
         /^```/ { if (block ~ /fn main/ && index(block, text)) printf "%s", block; block = ""; next }
-        { block = block $0 "\n" }' README.md docs/transport/on-a-thread.md docs/member/guide.md
+        { block = block $0 "\n" }' README.md docs/transport/on-a-thread.md member/docs/guide.md
 }
 
 # new_user <directory> <source of raftring and the member>: a crate outside the checkout, with the README's programs.

@@ -5,7 +5,7 @@ unchecked_scripts=(
     .ci/run
     member/service/run.sh
     perf/run.sh
-    tests/faults/run.sh
+    member/faults/run.sh
     tests/run.sh
     tests/steps/{builds,etcd,packages,releases,tests,tools}.sh
 )

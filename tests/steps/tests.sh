@@ -184,8 +184,8 @@ step_faults() {
 run_faults() {
     local part=ci
     [ "$all" = 0 ] || part=all
-    tests/faults/run.sh "$part" && return
-    [ $? = 77 ] && skip "real processes under faults: tests/faults/run.sh names what this machine lacks"
+    member/faults/run.sh "$part" && return
+    [ $? = 77 ] && skip "real processes under faults: member/faults/run.sh names what this machine lacks"
 }
 
 step_variants() {

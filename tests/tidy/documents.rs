@@ -21,10 +21,11 @@ pub(crate) fn dead_links(tree: &Tree, file: &File) -> Vec<String> {
 /// Finds paths of the manual's pages that do not exist, in any text.
 pub(crate) fn dead_pages(tree: &Tree, file: &File) -> Vec<String> {
     let is_in_path = |c: char| c.is_alphanumeric() || "/._-".contains(c);
+    let is_page = |word: &str| word.starts_with("docs/") || word.starts_with("member/docs/");
     let mut complaints = Vec::new();
     for (number, line) in (1..).zip(file.text.lines()) {
         let words = line.split(|c| !is_in_path(c)).map(|word| word.trim_end_matches('.'));
-        for page in words.filter(|word| word.starts_with("docs/") && word.ends_with(".md")) {
+        for page in words.filter(|word| is_page(word) && word.ends_with(".md")) {
             if !tree.documents().any(|document| document.path == page) {
                 complaints.push(file.complain(number, format!("`{page}` does not exist: fix or remove it")));
             }
@@ -171,7 +172,6 @@ fn targets(line: &str) -> Vec<String> {
             "tests/",
             "perf/",
             "benches/",
-            "deploy/",
             "examples/",
             "member/",
             "openraft/",
@@ -238,9 +238,9 @@ mod tests {
 
     #[test]
     fn a_missing_page_is_found_in_a_comment() {
-        let tree = Tree { files: vec![File::new("docs/member/guide.md", "")] };
+        let tree = Tree { files: vec![File::new("member/docs/guide.md", "")] };
         let count = |text| dead_pages(&tree, &File::new("src/x.rs", text)).len();
-        assert_eq!(count("// See `docs/member/guide.md`, and docs/member/guide.md."), 0);
+        assert_eq!(count("// See `member/docs/guide.md`, and member/docs/guide.md."), 0);
         assert_eq!(count("// See `docs/member.md`, and docs/gone.md."), 2);
     }
 

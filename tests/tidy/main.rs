@@ -144,11 +144,13 @@ fn documents_use_the_terms_of_the_field() {
 fn the_rustdoc_has_every_page_of_its_package() {
     let tree = Tree::read();
     let text_of = |path| &tree.files.iter().find(|file| file.path == path).expect("it is there").text;
-    let elsewhere = ["transport/crate.md", "transport/openraft.md"];
-    for (prefix, manual) in [("transport/", "src/manual.rs"), ("member/", "member/src/manual.rs")] {
-        let pages = tree.documents().filter_map(|file| file.path.strip_prefix("docs/"));
-        for page in pages.filter(|page| page.starts_with(prefix) && !elsewhere.contains(page)) {
-            assert!(text_of(manual).contains(page), "add {page} to {manual}");
+    let elsewhere = ["crate.md", "openraft.md"];
+    for (directory, manual) in
+        [("docs/transport/", "src/manual.rs"), ("member/docs/", "member/src/manual.rs")]
+    {
+        let pages = tree.documents().filter_map(|file| file.path.strip_prefix(directory));
+        for page in pages.filter(|page| !elsewhere.contains(page)) {
+            assert!(text_of(manual).contains(&format!("{page}\"")), "add {page} to {manual}");
         }
     }
 }
@@ -166,14 +168,14 @@ fn code_in_documents_is_that_of_an_example() {
         "member/examples/map.rs",
         "member/examples/sqlite/queue.rs",
     ]);
-    assert_tidy(&documents::excerpts(of("docs/member/guide.md"), &machines));
+    assert_tidy(&documents::excerpts(of("member/docs/guide.md"), &machines));
     let sharded = either(&[
         "member/examples/names/program.rs",
         "member/examples/redis/src/cluster.rs",
         "member/examples/redis/src/main.rs",
         "member/examples/redis/src/store.rs",
     ]);
-    assert_tidy(&documents::excerpts(of("docs/member/shards.md"), &sharded));
+    assert_tidy(&documents::excerpts(of("member/docs/shards.md"), &sharded));
     for (page, example) in [
         ("README.md", "examples/ping.rs"),
         ("docs/transport/crate.md", "examples/ping.rs"),

@@ -1,4 +1,4 @@
-module raftring-perf/rivals/go-libraries
+module raftring-member/benches/go-libraries
 
 go 1.26.0
 

@@ -3,7 +3,7 @@
 //	go-libraries dragonboat|hashicorp NUMBER ADDRESS...
 //	go-libraries shards dragonboat SHARDS NUMBER ADDRESS...
 //
-// perf/src/member/replicated.rs describes its requests and responses.
+// member/benches/harness/src/replicated.rs describes its requests and responses.
 //
 // dragonboat has the log tan with write buffers of 4 MiB, one worker of each kind, longer queues, and GOGC=100.
 //
@@ -113,7 +113,7 @@ func startWriter(s system) *writer {
 	return w
 }
 
-// load keeps inFlight calls open, and measures as benches/member/load does.
+// load keeps inFlight calls open, and measures as member/benches/load does.
 func load(s system, state *sum, inFlight int, data []byte, writer *writer, warmup, duration time.Duration) {
 	latencies, expected := hdr.New(1, int64(time.Minute), 3), state.bytes.Load()
 	calls, began, start := make([]any, inFlight), make([]time.Duration, inFlight), time.Now()

@@ -27,7 +27,7 @@ const (
 	probePause, probeTimeout = 10 * time.Millisecond, 2 * time.Second
 )
 
-// shardedHost is dragonboat with a replica of each shard. perf/src/member/replicated.rs describes its requests.
+// shardedHost is dragonboat with a replica of each shard. member/benches/harness/src/replicated.rs describes its requests.
 type shardedHost struct {
 	replicas []*dragonboatMember
 	states   []*sum
@@ -161,7 +161,7 @@ func (m *dragonboatMember) load(window int, data []byte, meter *meter) {
 	}
 }
 
-// meter measures the writes of all shards, as that of benches/member/load does.
+// meter measures the writes of all shards, as that of member/benches/load does.
 type meter struct {
 	start                   time.Time
 	warmup, duration, since time.Duration

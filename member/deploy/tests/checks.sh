@@ -9,7 +9,7 @@ programs=$(realpath "$2")
 repository=$PWD
 PATH=$programs:$PATH
 if [ "$(ip -oneline link | wc -l)" != 1 ] || [ ! -d "$tree/etc" ]; then
-    echo "usage: deploy/tests/isolate.sh $0 TREE PROGRAMS" >&2
+    echo "usage: member/deploy/tests/isolate.sh $0 TREE PROGRAMS" >&2
     exit 2
 fi
 
@@ -26,7 +26,7 @@ printed() {
             if (count != 1) found = "echo \"" count + 0 " blocks of the page have the text\" >&2; exit 1"
             print found
         }
-    ' "$repository/docs/${2:-member/deployment.md}"
+    ' "$repository/${2:-member/docs/deployment.md}"
 }
 
 # run_printed <text> [page]: runs that block, and fails if one of its commands does.

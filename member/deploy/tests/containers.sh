@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# Runs the container commands of docs/member/deployment.md with podman, without a registry. checks.sh has the arguments.
+# Runs the container commands of member/docs/deployment.md with podman, without a registry. checks.sh has the arguments.
 set -euo pipefail
-# shellcheck source=deploy/tests/checks.sh
-. deploy/tests/checks.sh
+# shellcheck source=member/deploy/tests/checks.sh
+. member/deploy/tests/checks.sh
 
 docker() {
     podman "$@"
@@ -56,7 +56,7 @@ configure_podman() {
 the_base_images_have_stand_ins() {
     local bases
     configure_podman
-    mapfile -t bases < <(awk '$1 == "FROM" { print $2 }' deploy/Containerfile)
+    mapfile -t bases < <(awk '$1 == "FROM" { print $2 }' member/deploy/Containerfile)
     tar --create --directory "$tree" --exclude=./{var/cache,var/lib/apt,usr/share} . | docker import --quiet - "${bases[1]}"
     install -D -t /run/rust/programs "$programs"/raftring-{redis,service,ctl}
     install /dev/stdin /run/rust/cargo <<-'END'
@@ -71,7 +71,7 @@ the_base_images_have_stand_ins() {
 		COPY cargo /usr/local/bin/
 	END
     mkdir /run/clone
-    cp -r deploy /run/clone
+    cp -r --parents member/deploy /run/clone
     cd /run/clone
 }
 
@@ -135,7 +135,7 @@ the_printed_removal_works() {
 }
 
 the_image_can_have_the_reference_service() {
-    docker build --quiet --tag service --file deploy/Containerfile --build-arg PROGRAM=raftring-service .
+    docker build --quiet --tag service --file member/deploy/Containerfile --build-arg PROGRAM=raftring-service .
     prints 'raftring-service *' docker run --rm service --version
 }
 

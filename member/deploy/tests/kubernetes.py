@@ -1,4 +1,4 @@
-"""Validates the manifests, and takes their pods through the procedures of docs/member/deployment.md.
+"""Validates the manifests, and takes their pods through the procedures of member/docs/deployment.md.
 
     python3 kubernetes.py SERVER CTL     the paths of raftring-redis and raftring-ctl
 

@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# Runs the systemd commands of docs/member/deployment.md on three machines in systemd-nspawn. checks.sh has the arguments.
+# Runs the systemd commands of member/docs/deployment.md on three machines in systemd-nspawn. checks.sh has the arguments.
 set -euo pipefail
-# shellcheck source=deploy/tests/checks.sh
-. deploy/tests/checks.sh
+# shellcheck source=member/deploy/tests/checks.sh
+. member/deploy/tests/checks.sh
 
 export RAFTRING_TOKEN=the-token-of-the-tests
 export RAFTRING_ENDPOINTS=10.0.0.1:2380,10.0.0.2:2380
@@ -51,7 +51,7 @@ create_machine() {
     mkdir -p /run/"$host"/{root,upper,work}
     mount -t overlay -o "lowerdir=$tree,upperdir=/run/$host/upper,workdir=/run/$host/work" overlay "$root"
     install -D -t "$root/srv/target/release" "$programs"/raftring-{redis,service,ctl}
-    install -D -m 644 -t "$root/srv/deploy" "$repository/deploy/kv.service"
+    install -D -m 644 -t "$root/srv/member/deploy" "$repository/member/deploy/kv.service"
     printed KV_URL=http://10.0.0.1 |
         sed -e "/^KV_MEMBERS/!s/10.0.0.1/$host/" -e "s/^RAFTRING_TOKEN=/&$RAFTRING_TOKEN/" |
         install -m 600 /dev/stdin "$root/etc/kv.env"
@@ -171,7 +171,7 @@ the_reference_service_runs_under_the_unit() {
     for host in "${hosts[@]}"; do
         on "$host" 'systemctl disable --now kv; rm -rf /var/lib/kv; echo KV_UNKNOWN=1 >>/etc/kv.env'
         on "$host" 'mv /usr/local/lib/systemd/system/kv.service /etc/systemd/system/; systemctl enable kv'
-        on "$host" "$(printed 'systemctl reenable' upgrade.md)"
+        on "$host" "$(printed 'systemctl reenable' docs/upgrade.md)"
         prints /usr/local/lib/systemd/system/kv.service property "$host" FragmentPath
     done
     for host in "${hosts[@]}"; do

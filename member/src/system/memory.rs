@@ -5,7 +5,7 @@ use std::path::Path;
 use crate::Config;
 use crate::system::cgroup;
 
-/// What the queues of a member may hold under load, by the rules of `docs/member/sizing.md`. The application's state is not
+/// What the queues of a member may hold under load, by the rules of `member/docs/sizing.md`. The application's state is not
 /// included.
 #[derive(Clone, Copy)]
 pub(crate) struct Budget {

@@ -37,7 +37,7 @@ impl Authority {
         fs::write(&tls.key_file, key.serialize_pem()).expect("a file");
     }
 
-    /// The settings that `docs/member/guide.md` prints, with new files.
+    /// The settings that `member/docs/guide.md` prints, with new files.
     fn settings(&self, site: &Site, name: &str) -> Tls {
         let [certificate, key, authority] =
             ["pem", "key", "ca"].map(|kind| site.root.path().join(format!("{name}.{kind}")));

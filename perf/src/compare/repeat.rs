@@ -14,7 +14,7 @@ use crate::signals;
 
 /// Runs with more steal time than this part of their duration are repeated: 2 % on each of two CPUs. It can slow a load
 /// several times as much, because the two wait for each other.
-pub(crate) const STOLEN_PART_MAX: f64 = 0.04;
+pub const STOLEN_PART_MAX: f64 = 0.04;
 
 /// Maximum number of attempts; then the least disturbed run counts.
 const RUNS_MAX: usize = 4;
@@ -69,7 +69,7 @@ impl Runs {
 }
 
 /// Total steal time so far on all CPUs; zero if it is not reported.
-pub(crate) fn stolen() -> Duration {
+pub fn stolen() -> Duration {
     let stat = fs::read_to_string("/proc/stat").unwrap_or_default();
     TICK * ticks(&stat).unwrap_or(0)
 }

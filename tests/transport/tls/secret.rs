@@ -144,7 +144,7 @@ fn members_connect_in_each_step_of_a_rotation_and_the_retired_secret_does_not() 
 fn an_engine_refuses_a_secret_that_leaves_its_port_open() {
     let mut config = Config::new(1, 0x1000);
     config.listen = Listen::Address(([127, 0, 0, 1], 0).into());
-    config.listen_urls = vec!["https://127.0.0.1:0".to_owned()];
+    config.listen_urls = vec!["https://127.0.0.1:2380".to_owned()];
     config.tls = Some(Tls::from_secret(OLD));
     assert!(Inputs::<()>::start(config).is_err_and(|error| error.to_string().contains("listen_tls")));
 }

@@ -1,4 +1,4 @@
-//! The flags of `raftring-perf member`.
+//! The flags of `perf/run.sh member`.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -8,7 +8,7 @@ use anyhow::{Result, bail};
 use clap::Args;
 use clap::builder::RangedU64ValueParser;
 
-use crate::quantity::{count, duration, size_in_memory};
+use raftring_perf::quantity::{count, duration, size_in_memory};
 
 /// The system that the others are compared with, and the one without reads.
 pub(super) const OWN: &str = "member";

@@ -1,7 +1,7 @@
 //! Starts, asks and kills the processes of one system on loopback.
 //!
 //! Each process runs in its own directory, reads a request a line, and exits at the end of its input. The programs are
-//! `benches/member/load` and `perf/rivals/go-libraries`.
+//! `member/benches/load` and `member/benches/go-libraries`.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, ensure};
 
-use crate::signals;
+use raftring_perf::signals;
 
 /// Attempts to find a port.
 const BINDS_MAX: usize = 100;

@@ -9,6 +9,9 @@
 //! | this one, `shards` | the rounds of `perf/run.sh member`, without and with `--shards` |
 //! | [`spread`] | the scenarios of `perf/run.sh spread` |
 
+// A closed output must not end a measurement: print by `output`.
+#![warn(clippy::print_stdout, clippy::print_stderr)]
+
 mod args;
 mod cluster;
 mod replicated;
@@ -27,13 +30,22 @@ pub use self::args::MemberArgs;
 use self::args::{FLOOR, Load, System};
 use self::replicated::{Leaders, ReplicatedCluster};
 use self::table::{Case, Run};
-use crate::machine::Machine;
-use crate::measure::scratch::Scratch;
-use crate::output::Output;
-use crate::progress::Progress;
-use crate::results::origin::Origin;
-use crate::results::ratio::RATIO_NOTE;
-use crate::{affinity, signals};
+use raftring_perf::machine::Machine;
+use raftring_perf::measure::scratch::Scratch;
+use raftring_perf::output::Output;
+use raftring_perf::progress::Progress;
+use raftring_perf::results::origin::Origin;
+use raftring_perf::results::ratio::RATIO_NOTE;
+use raftring_perf::{affinity, signals};
+
+/// Benchmarks of raftring-member.
+#[derive(Debug, clap::Parser)]
+pub enum Command {
+    /// Measures durable writes and linearizable reads of raftring-member beside dragonboat and hashicorp/raft.
+    Member(MemberArgs),
+    /// Measures raftring-member with spread shards. Without a scenario it runs all but soak.
+    Spread(spread::SpreadArgs),
+}
 
 /// hashicorp/raft, and why it has no rows of reads.
 const HASHICORP: &str = "hashicorp";

@@ -25,10 +25,10 @@ use super::args::{Load, System};
 use super::cluster::{Cluster, Response, Settings, is_even};
 use super::table::Run;
 use super::usage::{self, Usage};
-use crate::compare::repeat::{STOLEN_PART_MAX, stolen};
-use crate::machine::{Machine, cpu_ns_of};
-use crate::results::origin::OTHERS_PERCENT_MAX;
-use crate::signals;
+use raftring_perf::compare::repeat::{STOLEN_PART_MAX, stolen};
+use raftring_perf::machine::{Machine, cpu_ns_of};
+use raftring_perf::results::origin::OTHERS_PERCENT_MAX;
+use raftring_perf::signals;
 
 const WITHOUT_SHARDS: Settings =
     Settings { timeout: Duration::from_secs(30), poll_pause: Duration::from_millis(10), shows_logs: false };

@@ -4,10 +4,10 @@ use std::fmt;
 use std::io::{self, Write};
 
 use super::args::{Load, OWN};
-use crate::results::origin::ALLOCATOR_NOTE;
-use crate::results::ratio::{Ratio, digits};
-use crate::results::result_line::is_reliable;
-use crate::results::spread::Spread;
+use raftring_perf::results::origin::ALLOCATOR_NOTE;
+use raftring_perf::results::ratio::{Ratio, digits};
+use raftring_perf::results::result_line::is_reliable;
+use raftring_perf::results::spread::Spread;
 
 /// What is measured.
 #[derive(Clone, Copy, PartialEq)]

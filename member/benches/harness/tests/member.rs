@@ -1,4 +1,4 @@
-//! `raftring-perf member`, with a script in place of the libraries. `tests/run.sh benchmarks` runs the real load program.
+//! `raftring-member-perf member`, with a script in place of the libraries. `tests/run.sh benchmarks` runs the real load program.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -10,7 +10,7 @@ use rustix::process::Signal;
 
 /// Process 1 leads. It reports 100 calls for each one in flight, or 50 as `slow`. As `broken` it fails at writes. With shards,
 /// each process leads a third, and each load applies 70 MB. As `once` it is killed at its second start. As `interrupts` it
-/// sends SIGINT to raftring-perf instead of a response.
+/// sends SIGINT to the harness instead of a response.
 const PROGRAM: &str = r#"#!/bin/sh
 [ "$1-$2" = once-1 ] && ! mkdir ../../started 2>/dev/null && kill -KILL $$
 [ "$1" = shards ] && while read -r request in_flight rest; do
@@ -45,7 +45,7 @@ fn systems_are_interleaved_and_compared_and_failures_are_reported() {
     fs::write(&program, PROGRAM).expect("a file");
     fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).expect("its own file");
     let run = |flags: &str| {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_raftring-perf"));
+        let mut command = Command::new(env!("CARGO_BIN_EXE_raftring-member-perf"));
         command.arg("member").args(flags.split(' ')).current_dir(&dir);
         let systems = ["floor", "slow", "broken", "hashicorp", "member"];
         command.args(systems.map(|name| format!("--program={name}=program")));
@@ -124,7 +124,7 @@ fn systems_are_interleaved_and_compared_and_failures_are_reported() {
         assert!(!is_ok && text.contains(cure), "{flags}: {text}");
     }
 
-    let mut interrupted = Command::new(env!("CARGO_BIN_EXE_raftring-perf"));
+    let mut interrupted = Command::new(env!("CARGO_BIN_EXE_raftring-member-perf"));
     interrupted.args(["member", "--quick", "--program=interrupts=program"]).current_dir(&dir);
     let output = interrupted.output().expect("it starts");
     assert!(output.status.signal() == Some(Signal::INT.as_raw()) && output.stdout.is_empty(), "{output:?}");

@@ -1,7 +1,7 @@
 //! One process of a cluster that `perf/run.sh member` or `perf/run.sh spread` measures.
 //!
-//! It reads a request a line, and exits at the end of its input. `perf/src/member/replicated.rs` and
-//! `perf/src/member/spread/cluster.rs` describe its arguments, requests and responses.
+//! It reads a request a line, and exits at the end of its input. `member/benches/harness/src/replicated.rs` and
+//! `member/benches/harness/src/spread/cluster.rs` describe its arguments, requests and responses.
 
 mod floor;
 mod member;

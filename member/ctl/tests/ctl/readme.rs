@@ -1,4 +1,4 @@
-//! The procedures of `docs/member/operations.md` for the guide's program, which has no routes.
+//! The procedures of `member/docs/operations.md` for the guide's program, which has no routes.
 
 use std::process::Stdio;
 use std::sync::mpsc::Receiver;

@@ -1,4 +1,4 @@
-//! Failures, and the procedures of `docs/member/operations.md`.
+//! Failures, and the procedures of `member/docs/operations.md`.
 
 use std::net::TcpListener;
 use std::time::{Duration, Instant};

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::io::{self, Write};
 
-use crate::member::args::OWN;
-use crate::results::ratio::{Ratio, digits};
-use crate::results::spread::Spread;
+use crate::args::OWN;
+use raftring_perf::results::ratio::{Ratio, digits};
+use raftring_perf::results::spread::Spread;
 
 /// In the order of the table. Less is better in each.
 #[derive(Clone, Copy, Eq, Ord, PartialEq, PartialOrd)]

@@ -15,10 +15,10 @@ use self::figures::{Figure, Figures};
 use super::args::{Load, MemberArgs, OWN, Step, System};
 use super::replicated::{Leaders, ReplicatedCluster};
 use super::table::{self, Case, Run};
-use crate::measure::scratch::Scratch;
-use crate::output::Output;
-use crate::progress::Progress;
-use crate::{affinity, signals};
+use raftring_perf::measure::scratch::Scratch;
+use raftring_perf::output::Output;
+use raftring_perf::progress::Progress;
+use raftring_perf::{affinity, signals};
 
 /// The kind of raftring-member whose states are files.
 const DATABASE: &str = "database";

@@ -25,10 +25,10 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 
 use super::{REPLICAS, SpreadArgs, percentile};
-use crate::measure::scratch::Scratch;
-use crate::member::cluster::{Cluster, Response, Settings, is_even};
-use crate::member::usage::Disk;
-use crate::output::Output;
+use crate::cluster::{Cluster, Response, Settings, is_even};
+use crate::usage::Disk;
+use raftring_perf::measure::scratch::Scratch;
+use raftring_perf::output::Output;
 
 const SETTINGS: Settings =
     Settings { timeout: Duration::from_secs(300), poll_pause: Duration::from_millis(250), shows_logs: true };

@@ -10,10 +10,10 @@ use anyhow::Result;
 
 use super::cluster::{Shape, SpreadCluster};
 use super::{MEMBERS_MAX, REPLICAS, SpreadArgs, percentile, print_head};
-use crate::machine::cpu_ns_of;
-use crate::member::args::SHARDS_MAX;
-use crate::member::usage::{MIB, Usage};
-use crate::output::Output;
+use crate::args::SHARDS_MAX;
+use crate::usage::{MIB, Usage};
+use raftring_perf::machine::cpu_ns_of;
+use raftring_perf::output::Output;
 
 pub(super) const MEMBERS: [usize; 3] = [6, 12, 24];
 

@@ -17,7 +17,7 @@ use anyhow::Result;
 use clap::builder::RangedU64ValueParser;
 use clap::{Args, Subcommand};
 
-use crate::output::Output;
+use raftring_perf::output::Output;
 
 /// The load program has the same number.
 const REPLICAS: usize = 3;

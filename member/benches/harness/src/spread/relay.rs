@@ -8,8 +8,8 @@ use anyhow::{Context, Result, ensure};
 
 use super::cluster::{Flood, Lap, Shape, SpreadCluster};
 use super::{SpreadArgs, percentile, print_head};
-use crate::member::usage::MIB;
-use crate::output::Output;
+use crate::usage::MIB;
+use raftring_perf::output::Output;
 
 const SHARDS: usize = 64;
 const MEMBERS: usize = 4;

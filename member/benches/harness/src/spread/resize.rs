@@ -9,8 +9,8 @@ use anyhow::{Result, ensure};
 
 use super::cluster::{Shape, SpreadCluster};
 use super::{SpreadArgs, print_head};
-use crate::member::usage::{Disk, MIB};
-use crate::output::Output;
+use crate::usage::{Disk, MIB};
+use raftring_perf::output::Output;
 
 const SHARDS: usize = 64;
 const INITIAL: usize = 3;

@@ -12,8 +12,8 @@ use anyhow::{Context, Result, ensure};
 
 use super::cluster::{Shape, SpreadCluster};
 use super::{SpreadArgs, print_head};
-use crate::member::usage::{Disk, MIB, Usage};
-use crate::output::Output;
+use crate::usage::{Disk, MIB, Usage};
+use raftring_perf::output::Output;
 
 const MEMBERS: usize = 5;
 const SHARDS: usize = 64;
@@ -89,7 +89,7 @@ pub(super) fn run(args: &SpreadArgs, minutes: u64, out: &mut Output) -> Result<(
     check(&all, out)
 }
 
-/// The budgets are from the section "Shards" of `docs/member/sizing.md`. The allocator keeps the memory of replicas that have
+/// The budgets are from the section "Shards" of `member/docs/sizing.md`. The allocator keeps the memory of replicas that have
 /// left, so memory counts the most replicas that the process has had.
 fn budgets(replicas: u64, most_replicas: u64) -> [u64; 5] {
     let log = 64;
