@@ -16,8 +16,9 @@ use std::time::{Duration, Instant};
 use crate::buf::Pool;
 use crate::config::Config;
 use crate::cores::Cores;
+use crate::data_path::stats::PeerStats;
 use crate::id::MemberId;
-use crate::inputs::intake::Intake;
+use crate::inputs::ready::ReadyInputs;
 #[cfg(feature = "tokio")]
 use crate::inputs::task::{TokioInputs, flush};
 use crate::inputs::{Input, Inputs, Peers};
@@ -32,7 +33,6 @@ use crate::runtime::driver::stand_in::SIMULATED_KERNEL;
 pub use crate::runtime::driver::stand_in::{SimulatedKernel, SimulatedSocket};
 use crate::server::endpoint::Endpoint;
 use crate::server::serve;
-use crate::shared::stats::PeerStats;
 use crate::sync::Spin;
 use crate::transport::Transport;
 
@@ -68,15 +68,15 @@ impl Wake for Woken {
     }
 }
 
-fn start_intake<T: Send + 'static>(config: Config, cores: &Cores) -> Intake<T> {
+fn start_ready<T: Send + 'static>(config: Config, cores: &Cores) -> ReadyInputs<T> {
     let start = |config, application| Transport::start_valid(config, cores, application);
-    Intake::start_with(config, start).expect("the settings are valid")
+    ReadyInputs::start_with(config, start).expect("the settings are valid")
 }
 
 /// Also returns the task that flushes, which the caller polls.
 #[cfg(feature = "tokio")]
 pub fn start_task<T: Send + 'static>(config: Config, cores: &Cores) -> (Peers, TokioInputs<T>, BoxedTask) {
-    let (peers, inputs) = TokioInputs::new(start_intake(config, cores));
+    let (peers, inputs) = TokioInputs::new(start_ready(config, cores));
     (peers.clone(), inputs, Box::pin(flush(peers, 0)))
 }
 
@@ -85,13 +85,13 @@ pub struct ThreadInputs<T>(pub Inputs<T>);
 
 impl<T: Send + 'static> ThreadInputs<T> {
     pub fn start(config: Config, cores: &Cores, waker: Waker) -> (Peers, Self) {
-        let (peers, inputs) = Inputs::new(start_intake(config, cores)).expect("an epoll opens");
-        inputs.intake.set_waker(waker);
+        let (peers, inputs) = Inputs::new(start_ready(config, cores)).expect("an epoll opens");
+        inputs.ready.set_waker(waker);
         (peers, Self(inputs))
     }
 
     pub fn take(&mut self) -> Option<Input<T>> {
-        self.0.look(now(), false).then(|| self.0.intake.next().unwrap_or(Input::Stopped))
+        self.0.poll_input(now(), false).then(|| self.0.ready.next().unwrap_or(Input::Stopped))
     }
 
     pub fn begin_wait(&self) -> bool {

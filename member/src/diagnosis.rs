@@ -668,13 +668,13 @@ fn raise(setting: &str) -> Cure {
 }
 
 fn describe_sightings(sightings: &[(String, String)]) -> String {
-    let texts = sightings.iter().map(|(member, witness)| format!("{witness} reaches {member}"));
+    let texts = sightings.iter().map(|(member, monitor)| format!("{monitor} reaches {member}"));
     Vec::from_iter(texts).join(", ")
 }
 
-/// Names each member once, although several witnesses may reach it.
+/// Names each member once, although several monitors may reach it.
 fn stop_reached(sightings: &[(String, String)]) -> Cure {
-    let members = BTreeSet::from_iter(sightings.iter().map(|(member, _witness)| member.clone()));
+    let members = BTreeSet::from_iter(sightings.iter().map(|(member, _monitor)| member.clone()));
     Cure::StopMembers { urls: Vec::from_iter(members) }
 }
 

@@ -157,7 +157,7 @@ pub(crate) enum Rule {
     /// The old records of a shard are moved to its own log, so that no shard pins the journal.
     OldRecordsAreFlushed,
     /// The room for the records that only the journal has is set aside.
-    BacklogKeepsItsRoom,
+    WriteBufferKeepsItsRoom,
     /// A checkpoint fails like a snapshot if the log's manifest would have no room for it.
     CheckpointMustFit,
     /// The shards share one budget for their entries in memory.
@@ -204,12 +204,12 @@ pub(crate) enum Rule {
     WritesTakeOneWay,
     /// A retired replica that still believes that it leads keeps the relay from sending writes to its successor.
     DeposedLeaderHoldsRelay,
-    /// A member counts as lost only if no witness reaches it. The witnesses are the members that the deciding member hears.
-    AllWitnessesAreAsked,
-    /// The witnesses must be a majority of the root group's voters.
-    WitnessesAreMajority,
+    /// A member counts as lost only if no monitor reaches it. The monitors are the members that the deciding member hears.
+    AllMonitorsAreAsked,
+    /// The monitors must be a majority of the root group's voters.
+    MonitorsAreMajority,
     /// A member that the operator has reached does not count as lost.
-    OperatorIsWitness,
+    OperatorIsMonitor,
     /// A member counts as silent or stopped only after several election timeouts.
     OutageMustLast,
     /// A silent member may be cut off, so it counts as lost only if the operator declares that.
@@ -357,7 +357,7 @@ pub(crate) enum Rule {
     /// A copy that may have been made from a replica that differs counts as different too.
     CopyIsSuspected,
     /// A copy adds no weight to the digest of its source until a check has vouched for it.
-    CopyIsNoWitness,
+    CopyIsNoEvidence,
     /// A replica installs no snapshot of one that differs, and a copy counts as different once its source does.
     DoubtTravelsWithState,
     /// A source that misses a check differs if its copy is outvoted there.

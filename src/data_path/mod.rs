@@ -1,12 +1,10 @@
-//! The state of a transport that all threads share: its peers, their queues and encoders, and the paths of sending and receiving.
+//! The way of a message between the application and a socket, on any thread.
+//!
+//! [`send`] and [`receive`] each tell their rule, and [backpressure](crate::proto::backpressure) connects the two. The files here have
+//! the state that both use: the transport, its peers and groups, requests, injected faults and statistics.
 
-pub(crate) mod account;
 pub(crate) mod activity;
-mod admission;
 mod answers;
-pub(crate) mod application;
-pub(crate) mod drop_policy;
-pub(crate) mod drops;
 pub(crate) mod faults;
 pub(crate) mod groups;
 pub(crate) mod peer;
@@ -18,5 +16,4 @@ mod sampler;
 pub(crate) mod send;
 pub(crate) mod spare;
 pub(crate) mod stats;
-pub(crate) mod stream;
 pub(crate) mod transport;

@@ -9,13 +9,13 @@ use std::time::Instant;
 
 use bytes::Bytes;
 
-use super::application::Application;
-use super::drop_policy::drain;
 use super::faults::MessagePath;
 use super::groups::Groups;
 use super::peer::PeerShared;
 use super::peer_table::{PeerTable, Peers, PeersMut};
-use super::stream::Drained;
+use super::receive::application::Application;
+use super::send::drop_policy::drain;
+use super::send::stream::Drained;
 use arc_swap::ArcSwap;
 
 use crate::config::Config;
@@ -180,7 +180,7 @@ impl TransportShared {
 
     /// A queue has refused a message of an engine, which now waits for room.
     pub(crate) fn ask_for_room(&self, peer: &PeerShared, kind: StreamKind) {
-        // The queue may have drained since, so the core looks at it once now.
+        // The queue may have drained since, so the core checks it once now.
         if peer.sender(kind).want_room() {
             peer.notify_core(Dirty::Stream(kind));
         }

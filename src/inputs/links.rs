@@ -12,7 +12,7 @@ use rustix::io::Errno;
 
 use rustix::event::{PollFd, PollFlags};
 
-use crate::shared::receive::inlet::{Inlet, Progress};
+use crate::data_path::receive::half::{Progress, ReceiveHalf};
 
 /// The events of one system call.
 const EVENTS_MAX: usize = 64;
@@ -32,7 +32,7 @@ pub(super) struct Links {
 
 #[derive(Default)]
 struct Link {
-    inlet: Weak<Inlet>,
+    half: Weak<ReceiveHalf>,
     is_readable: bool,
     /// The end of the connection follows its data, without another event.
     is_ending: bool,
@@ -48,25 +48,25 @@ impl Links {
     }
 
     /// The engine reads this link, for the first time or again. If the kernel refuses the link, its core finds the data at a tick.
-    pub(super) fn add(&mut self, inlet: &Arc<Inlet>) {
-        let known = self.links.iter().position(|link| link.inlet.as_ptr() == Arc::as_ptr(inlet));
-        if let Ok(number) = known.map_or_else(|| self.register(inlet), Ok) {
+    pub(super) fn add(&mut self, half: &Arc<ReceiveHalf>) {
+        let known = self.links.iter().position(|link| link.half.as_ptr() == Arc::as_ptr(half));
+        if let Ok(number) = known.map_or_else(|| self.register(half), Ok) {
             self.note_readable(number, false);
         }
     }
 
-    fn register(&mut self, inlet: &Arc<Inlet>) -> Result<usize, Errno> {
-        let free = self.links.iter().position(|link| link.inlet.strong_count() == 0 && !link.is_readable);
+    fn register(&mut self, half: &Arc<ReceiveHalf>) -> Result<usize, Errno> {
+        let free = self.links.iter().position(|link| link.half.strong_count() == 0 && !link.is_readable);
         let number = free.unwrap_or_else(|| {
             self.links.push(Link::default());
             self.links.len() - 1
         });
-        let socket = inlet.socket.as_ref().ok_or(Errno::BADF)?.view();
+        let socket = half.socket.as_ref().ok_or(Errno::BADF)?.view();
         let mut flags = EventFlags::IN | EventFlags::RDHUP;
         // A simulated socket has no edges.
         flags.set(EventFlags::ET, socket.stand_in.get().is_none());
         epoll::add(&self.epoll, socket.descriptor, EventData::new_u64(number as u64), flags)?;
-        self.links[number] = Link { inlet: Arc::downgrade(inlet), ..Link::default() };
+        self.links[number] = Link { half: Arc::downgrade(half), ..Link::default() };
         Ok(number)
     }
 
@@ -117,10 +117,10 @@ impl Links {
 
     /// Calls `read` once for each readable link.
     #[inline]
-    pub(super) fn read(&mut self, mut read: impl FnMut(&Inlet) -> Progress) {
+    pub(super) fn read(&mut self, mut read: impl FnMut(&ReceiveHalf) -> Progress) {
         self.readable.retain(|&number| {
             let link = &mut self.links[number];
-            link.is_readable = match link.inlet.upgrade().map(|inlet| read(&inlet)) {
+            link.is_readable = match link.half.upgrade().map(|half| read(&half)) {
                 Some(Progress::More) => true,
                 Some(Progress::Drained) => link.is_ending,
                 _ => false,

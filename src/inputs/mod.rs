@@ -2,18 +2,18 @@
 //! it has no more input. So no other thread is on the way of a message.
 //!
 //! ```text
-//!   other threads --> InputSender --> mail --+
-//!   core: events, links, and messages -------+--> Intake --> recv -----> engine --> Peers::try_send
-//!   sockets of the links --------------------+                  '-- no input is left --> Peers::flush
+//!   other threads --> InputSender ------+--> InputQueue --+
+//!   core: events, links, and messages --+                 +--> ReadyInputs --> recv --> engine --> Peers::try_send
+//!   sockets of the links ---------------------------------+                      '-- no input is left --> Peers::flush
 //! ```
 //!
 //! The core still dials, accepts, sends heartbeats and writes what a full socket refuses. It also reads a link while faults are
 //! injected, or while the engine is busy elsewhere. `thread.rs` and `task.rs` differ only in how they wait.
 
-pub(crate) mod intake;
 mod links;
-mod mail;
 mod peers;
+mod queue;
+pub(crate) mod ready;
 mod restarts;
 #[cfg(feature = "tokio")]
 pub(crate) mod task;
@@ -24,8 +24,8 @@ use std::sync::mpsc::TryRecvError;
 
 use bytes::Bytes;
 
-pub use self::mail::InputSender;
 pub use self::peers::Peers;
+pub use self::queue::InputSender;
 #[cfg(feature = "tokio")]
 pub use self::task::TokioInputs;
 pub use self::thread::Inputs;

@@ -9,6 +9,8 @@ use std::{fmt, ptr};
 
 use bytes::Bytes;
 
+use crate::data_path::peer::PeerShared;
+use crate::data_path::send::SendCall;
 use crate::engine::SendError;
 use crate::error::PeerError;
 use crate::id::MemberId;
@@ -19,8 +21,6 @@ use crate::raftpb::Priority;
 use crate::requests::{RequestError, Response};
 use crate::runtime::clock;
 use crate::runtime::stop::Closing;
-use crate::shared::peer::PeerShared;
-use crate::shared::send::SendCall;
 use crate::sync::cooperation::spend_budget;
 use crate::sync::{Mutex, Presence};
 use crate::transport::{Transport, UntilUp, send_result};

@@ -14,15 +14,15 @@ use rustc_hash::FxHashMap;
 
 use super::Input;
 use super::restarts::{Queues, Restarts, Step};
+use crate::data_path::receive::application::ReadsLinks;
+use crate::data_path::receive::half::ReceiveHalf;
+use crate::data_path::send::account::LossReport;
 use crate::engine::Engine;
 use crate::id::MemberId;
 use crate::proto::connection::unreachable::Setback;
 use crate::raftpb::Priority;
 use crate::requests::Responder;
 use crate::rules::Rule;
-use crate::shared::account::LossReport;
-use crate::shared::application::ReadsLinks;
-use crate::shared::receive::inlet::Inlet;
 use crate::sync::cooperation::spend_budget;
 use crate::sync::{Completion, Mutex, Presence, Waiter};
 
@@ -59,7 +59,7 @@ impl From<Priority> for Class {
 
 pub(super) type Losses = FxHashMap<(MemberId, Priority), LossReport>;
 
-pub(super) struct Mail<T> {
+pub(super) struct InputQueue<T> {
     state: Mutex<State<T>>,
     pub(super) presence: Arc<Presence>,
 }
@@ -69,7 +69,7 @@ struct State<T> {
     /// The report of each `Loss` in the queue.
     losses: Losses,
     restarts: Restarts<T>,
-    links: Vec<Weak<Inlet>>,
+    links: Vec<Weak<ReceiveHalf>>,
     is_stopped: bool,
     waker: Waker,
     /// Completes when the senders that have found no room should try again.
@@ -99,7 +99,7 @@ struct Counts {
 pub(super) struct Taken {
     /// The peers whose messages should be offered again.
     pub(super) refused: Vec<MemberId>,
-    pub(super) links: Vec<Weak<Inlet>>,
+    pub(super) links: Vec<Weak<ReceiveHalf>>,
     pub(super) is_stopped: bool,
 }
 
@@ -145,7 +145,7 @@ impl<T> State<T> {
     fn advance_restarts(&mut self, lists: &[VecDeque<Input<T>>; CLASSES], taken: &mut Taken) {
         let classes = [Class::Urgent as usize, Class::Bulk as usize];
         let queues = Queues {
-            is_mail_empty: classes.map(|class| self.queues[class].inputs.is_empty()),
+            is_queue_empty: classes.map(|class| self.queues[class].inputs.is_empty()),
             is_ready_empty: classes.map(|class| lists[class].is_empty()),
         };
         for step in self.restarts.advance(queues) {
@@ -165,7 +165,7 @@ impl<T> State<T> {
     }
 }
 
-impl<T> Mail<T> {
+impl<T> InputQueue<T> {
     pub(super) fn new() -> Self {
         let queue = |_| Queue { inputs: VecDeque::new(), counts: Counts::default(), refused: Vec::new() };
         let queues = std::array::from_fn(queue);
@@ -201,7 +201,7 @@ impl<T> Mail<T> {
         taken.links = mem::take(&mut state.links);
         if state.has_no_input() {
             taken.is_stopped = state.is_stopped;
-            self.presence.note_no_mail();
+            self.presence.note_empty();
         }
         let has_room = state.queue(Class::Local).inputs.is_empty();
         let room = state.local_room.take_if(|_| has_room);
@@ -239,7 +239,7 @@ impl<T> Mail<T> {
             return Err(value);
         }
         let result = add(&mut state, value);
-        let waker = self.presence.note_mail().then(|| state.waker.clone());
+        let waker = self.presence.note_input().then(|| state.waker.clone());
         drop(state);
         if let Some(waker) = waker {
             waker.wake();
@@ -262,7 +262,7 @@ fn is_same_event<T>(one: &Input<T>, other: &Input<T>) -> bool {
     mem::discriminant(one) == mem::discriminant(other) && stream_of(one) == stream_of(other)
 }
 
-impl<T: Send + 'static> Engine for Mail<T> {
+impl<T: Send + 'static> Engine for InputQueue<T> {
     fn receive(&self, from: MemberId, priority: Priority, messages: &[Bytes]) -> usize {
         let taken = self.post((), |state, ()| {
             if state.restarts.holds_messages_of(from) {
@@ -306,12 +306,12 @@ impl<T: Send + 'static> Engine for Mail<T> {
     }
 }
 
-impl<T: Send + 'static> ReadsLinks for Mail<T> {
+impl<T: Send + 'static> ReadsLinks for InputQueue<T> {
     fn presence(&self) -> &Presence {
         &self.presence
     }
 
-    fn post_link(&self, link: &Arc<Inlet>) {
+    fn post_link(&self, link: &Arc<ReceiveHalf>) {
         let _ = self.post(Arc::downgrade(link), |state, link| {
             state.links.retain(|other| other.strong_count() > 0 && !other.ptr_eq(&link));
             state.links.push(link);
@@ -396,7 +396,7 @@ impl<T: Send + 'static> ReadsLinks for Mail<T> {
 }
 
 /// Passes the application's own input to the engine, such as the requests of clients. It takes the place of a channel's sender.
-pub struct InputSender<T>(pub(super) Arc<Mail<T>>);
+pub struct InputSender<T>(pub(super) Arc<InputQueue<T>>);
 
 impl<T> InputSender<T> {
     /// Adds an [`Input::Local`], from any thread or task, and never blocks.

@@ -9,18 +9,18 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 
 use super::links::Links;
-use super::mail::{CLASSES, Class, Losses, Mail};
+use super::queue::{CLASSES, Class, InputQueue, Losses};
 use super::{Input, InputSender, Peers};
 use crate::config::Config;
 use crate::cores::{Cores, CoresConfig};
+use crate::data_path::receive::application::Application;
+use crate::data_path::receive::half::{Progress, TakesInput};
 use crate::error::{ConfigError, StartError};
 use crate::id::MemberId;
 use crate::proto::stream::policy::ROUND_MAX;
 use crate::raftpb::Priority;
 use crate::requests::Responder;
 use crate::runtime::clock;
-use crate::shared::application::Application;
-use crate::shared::receive::inlet::{Progress, TakesInput};
 use crate::sync::Spin;
 use crate::transport::Transport;
 
@@ -28,13 +28,13 @@ use crate::transport::Transport;
 const SPARE_INPUTS_MAX: usize = 1 << 14;
 
 /// A call that does not wait reads each link at most so often, which is enough for a full socket buffer.
-const LOOKS_MAX: usize = 64;
+const REFILLS_MAX: usize = 64;
 
-pub(crate) struct Intake<T> {
-    mail: Arc<Mail<T>>,
+pub(crate) struct ReadyInputs<T> {
+    queue: Arc<InputQueue<T>>,
     pub(crate) peers: Peers,
     /// By [`Class`].
-    ready: [VecDeque<Input<T>>; CLASSES],
+    lists: [VecDeque<Input<T>>; CLASSES],
     /// The report of each `Loss` that is ready.
     losses: Losses,
     /// The class of the last input.
@@ -45,7 +45,7 @@ pub(crate) struct Intake<T> {
     has_stopped: bool,
 }
 
-impl<T: Send + 'static> Intake<T> {
+impl<T: Send + 'static> ReadyInputs<T> {
     /// Starts a transport with its own core. That core seldom has work, so it does not poll.
     pub(super) fn start(config: Config) -> Result<Self, StartError> {
         Self::start_with(config, |config, application| {
@@ -68,14 +68,14 @@ impl<T: Send + 'static> Intake<T> {
         if config.link_runtime.is_some() {
             return unset("link_runtime", "the engine reads its links in `recv`: leave this unset");
         }
-        let mail = Arc::new(Mail::new());
+        let queue = Arc::new(InputQueue::new());
         let links = Links::new().map_err(StartError::System)?;
-        let transport = start(config, Application::ReadingEngine(Arc::clone(&mail) as _))?;
-        let peers = Peers::new(transport, Arc::clone(&mail.presence));
+        let transport = start(config, Application::ReadingEngine(Arc::clone(&queue) as _))?;
+        let peers = Peers::new(transport, Arc::clone(&queue.presence));
         Ok(Self {
-            mail,
+            queue,
             peers,
-            ready: Default::default(),
+            lists: Default::default(),
             losses: Losses::default(),
             turn: 0,
             links,
@@ -85,24 +85,24 @@ impl<T: Send + 'static> Intake<T> {
     }
 }
 
-impl<T> Intake<T> {
+impl<T> ReadyInputs<T> {
     pub(crate) fn sender(&self) -> InputSender<T> {
-        InputSender(Arc::clone(&self.mail))
+        InputSender(Arc::clone(&self.queue))
     }
 
     #[inline]
     pub(crate) fn has_ready(&mut self) -> bool {
-        if matches!(self.ready[Class::Urgent as usize].front(), Some(Input::Unknown { .. })) {
+        if matches!(self.lists[Class::Urgent as usize].front(), Some(Input::Unknown { .. })) {
             self.discard_outdated();
         }
-        self.ready.iter().any(|list| !list.is_empty()) || self.has_stopped
+        self.lists.iter().any(|list| !list.is_empty()) || self.has_stopped
     }
 
     /// A member may have been added or removed since its dial. An engine that admits each unknown member would undo that.
     #[cold]
     fn discard_outdated(&mut self) {
         let transport = &self.peers.transport().shared;
-        let urgent = &mut self.ready[Class::Urgent as usize];
+        let urgent = &mut self.lists[Class::Urgent as usize];
         while let Some(&Input::Unknown { member, .. }) = urgent.front()
             && (transport.is_id_removed(member) || transport.peer(member).is_some())
         {
@@ -110,17 +110,17 @@ impl<T> Intake<T> {
         }
     }
 
-    /// Takes from one class until that is empty, or until the next look.
+    /// Takes from one class until that is empty, or until the next refill.
     #[inline]
     pub(crate) fn next(&mut self) -> Option<Input<T>> {
-        if self.ready[self.turn].is_empty() {
+        if self.lists[self.turn].is_empty() {
             let mut later = (1..CLASSES).map(|step| (self.turn + step) % CLASSES);
-            self.turn = later.find(|class| !self.ready[*class].is_empty())?;
+            self.turn = later.find(|class| !self.lists[*class].is_empty())?;
         }
-        if let Some(&Input::Loss { peer, priority }) = self.ready[self.turn].front() {
+        if let Some(&Input::Loss { peer, priority }) = self.lists[self.turn].front() {
             self.mark_taken(peer, priority);
         }
-        self.ready[self.turn].pop_front()
+        self.lists[self.turn].pop_front()
     }
 
     /// Also finds what has only just arrived.
@@ -128,8 +128,8 @@ impl<T> Intake<T> {
         if !self.has_ready() {
             let now = clock::now();
             self.links.poll(Duration::ZERO);
-            for _ in 0..LOOKS_MAX {
-                self.look(now);
+            for _ in 0..REFILLS_MAX {
+                self.refill(now);
                 if self.has_ready() || !self.links.has_readable() {
                     break;
                 }
@@ -153,38 +153,38 @@ impl<T> Intake<T> {
         self.round_ends = now + ROUND_MAX;
     }
 
-    /// Takes the mail, and reads each readable link once. Only the classes without ready input get more, which bounds the memory.
+    /// Empties the input queue, and reads each readable link once. Only the classes without ready input get more, which bounds the memory.
     #[inline]
-    pub(super) fn look(&mut self, now: Instant) {
-        let has_mail = self.mail.presence.look();
+    pub(super) fn refill(&mut self, now: Instant) {
+        let has_queued = self.queue.presence.check_queue();
         self.turn = if self.has_ready() { (self.turn + 1) % CLASSES } else { Class::Urgent as usize };
-        if (has_mail || self.links.has_readable()) && !self.has_stopped {
-            self.fill(now, has_mail);
+        if (has_queued || self.links.has_readable()) && !self.has_stopped {
+            self.fill(now, has_queued);
         }
     }
 
-    /// What the core has read from a link is in the mail, and so precedes what the engine reads there afterwards.
-    fn fill(&mut self, now: Instant, has_mail: bool) {
-        let is_wanted = [Class::Urgent, Class::Bulk].map(|class| self.ready[class as usize].is_empty());
-        if has_mail {
-            self.take_mail();
+    /// What the core has read from a link is in the input queue, and so precedes what the engine reads there afterwards.
+    fn fill(&mut self, now: Instant, has_queued: bool) {
+        let is_wanted = [Class::Urgent, Class::Bulk].map(|class| self.lists[class as usize].is_empty());
+        if has_queued {
+            self.take_queued();
         }
-        self.links.read(|inlet| {
-            let priority = Priority::from(inlet.kind);
+        self.links.read(|half| {
+            let priority = Priority::from(half.kind);
             let class = Class::from(priority) as usize;
             if !is_wanted[class] {
                 return Progress::More;
             }
-            let ready = &mut self.ready[class];
+            let ready = &mut self.lists[class];
             trim(ready);
-            inlet.read(now, &mut FromPeer { from: inlet.peer.id, priority, ready })
+            half.read(now, &mut FromPeer { from: half.peer.id, priority, ready })
         });
     }
 
     #[inline(never)]
-    fn take_mail(&mut self) {
-        self.ready.iter_mut().for_each(trim);
-        let taken = self.mail.take(&mut self.ready, &mut self.losses);
+    fn take_queued(&mut self) {
+        self.lists.iter_mut().for_each(trim);
+        let taken = self.queue.take(&mut self.lists, &mut self.losses);
         self.has_stopped = taken.is_stopped;
         for link in taken.links.iter().filter_map(|link| link.upgrade()) {
             self.links.add(&link);
@@ -195,19 +195,19 @@ impl<T> Intake<T> {
     }
 
     pub(crate) fn set_waker(&self, waker: Waker) {
-        self.mail.set_waker(waker);
+        self.queue.set_waker(waker);
     }
 
-    /// Lets the next mail wake the engine. Returns false if there is some already, or a link may have more.
+    /// Lets the next queued input wake the engine. Returns false if there is some already, or a link may have more.
     #[inline]
     pub(super) fn begin_wait(&self) -> bool {
-        !self.links.has_readable() && self.mail.presence.begin_wait()
+        !self.links.has_readable() && self.queue.presence.begin_wait()
     }
 
     /// The engine has stopped waiting. This saves other threads a needless wake-up.
     #[inline]
     pub(super) fn end_wait(&self) {
-        self.mail.presence.end_wait();
+        self.queue.presence.end_wait();
     }
 }
 
@@ -218,10 +218,10 @@ fn trim<T>(list: &mut VecDeque<T>) {
     }
 }
 
-impl<T> Drop for Intake<T> {
+impl<T> Drop for ReadyInputs<T> {
     fn drop(&mut self) {
-        self.ready = Default::default();
-        self.mail.close();
+        self.lists = Default::default();
+        self.queue.close();
         self.peers.flush();
         self.peers.transport().stop();
     }

@@ -15,25 +15,25 @@ use crate::raftpb::Priority;
 /// How far the last input that matters has come in the queue of one priority.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Progress {
-    /// It may be in the mail.
+    /// It may be in the input queue.
     Queued,
     /// It may be in the engine's ready list.
     Ready,
     Taken,
 }
 
-/// The urgent and the bulk queue, when the engine comes for its mail.
+/// The urgent and the bulk queue, when the engine takes its queued input.
 #[derive(Clone, Copy)]
 pub(super) struct Queues {
-    pub(super) is_mail_empty: [bool; 2],
-    /// The engine has taken all of its ready list, which now gets the mail.
+    pub(super) is_queue_empty: [bool; 2],
+    /// The engine has taken all of its ready list, which now gets the queued input.
     pub(super) is_ready_empty: [bool; 2],
 }
 
 /// The requests and the `Connected` of the newest process, with their priorities.
 pub(super) type Held<T> = Vec<(Priority, Input<T>)>;
 
-/// What the caller adds to the mail.
+/// What the caller adds to the input queue.
 pub(super) enum Step<T> {
     Report(MemberId),
     /// The peer's messages may follow these inputs.
@@ -60,7 +60,7 @@ pub(super) struct Restarts<T>(FxHashMap<MemberId, Restart<T>>);
 impl Progress {
     fn advance(&mut self, queues: Queues, priority: usize) {
         if queues.is_ready_empty[priority] {
-            let is_left = *self == Self::Queued && !queues.is_mail_empty[priority];
+            let is_left = *self == Self::Queued && !queues.is_queue_empty[priority];
             *self = if is_left { Self::Ready } else { Self::Taken };
         }
     }
@@ -79,7 +79,7 @@ impl<T> Restarts<T> {
         std::mem::take(&mut restart.held)
     }
 
-    /// The mail has the last message before a restart.
+    /// The input queue has the last message before a restart.
     pub(super) fn handle_barrier(&mut self, peer: MemberId) {
         let restart = self.0.get_mut(&peer).expect("a restart has begun");
         restart.at_core -= 1;
@@ -118,7 +118,7 @@ impl<T> Restarts<T> {
         self.0.values().any(|restart| restart.phase != Phase::Begun)
     }
 
-    /// The engine comes for its mail. Call this before its empty ready lists are filled.
+    /// The engine takes its queued input. Call this before its empty ready lists are filled.
     #[cold]
     pub(super) fn advance(&mut self, queues: Queues) -> Vec<Step<T>> {
         let mut steps = Vec::new();

@@ -1,4 +1,4 @@
-//! How a thread waits for its input: with one epoll for its links and its mail.
+//! How a thread waits for its input: with one epoll for its links and its input queue.
 
 use std::fmt;
 use std::io;
@@ -12,8 +12,8 @@ use std::time::{Duration, Instant};
 use rustix::event::epoll::{self, EventFlags};
 use rustix::event::{EventfdFlags, eventfd};
 
-use super::intake::Intake;
 use super::links::NO_LINK;
+use super::ready::ReadyInputs;
 use super::{Input, InputSender, Peers};
 use crate::config::Config;
 use crate::error::StartError;
@@ -50,23 +50,23 @@ const WAIT_MAX: Duration = Duration::from_secs(3_600);
 /// # }
 /// ```
 pub struct Inputs<T = ()> {
-    pub(crate) intake: Intake<T>,
+    pub(crate) ready: ReadyInputs<T>,
     /// The last call has timed out.
     has_timed_out: bool,
 }
 
-/// Each write is an edge for the epoll, so the counter is never read.
-struct Bell(OwnedFd);
+/// Wakes a thread in its epoll. Each write is an edge for the epoll, so the counter is never read.
+struct EventFdWaker(OwnedFd);
 
-impl Bell {
+impl EventFdWaker {
     fn new(epoll: &OwnedFd) -> io::Result<Self> {
-        let bell = eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?;
-        epoll::add(epoll, &bell, NO_LINK, EventFlags::IN | EventFlags::ET)?;
-        Ok(Self(bell))
+        let waker = eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?;
+        epoll::add(epoll, &waker, NO_LINK, EventFlags::IN | EventFlags::ET)?;
+        Ok(Self(waker))
     }
 }
 
-impl Wake for Bell {
+impl Wake for EventFdWaker {
     fn wake(self: Arc<Self>) {
         // This fails only after 2^64 writes.
         let _ = rustix::io::write(&self.0, &1_u64.to_ne_bytes());
@@ -79,13 +79,13 @@ impl<T: Send + 'static> Inputs<T> {
     /// # Errors
     /// If a setting is invalid, the address cannot be bound, or the system refuses a resource.
     pub fn start(config: Config) -> Result<(Peers, Self), StartError> {
-        Self::new(Intake::start(config)?)
+        Self::new(ReadyInputs::start(config)?)
     }
 
-    pub(crate) fn new(intake: Intake<T>) -> Result<(Peers, Self), StartError> {
-        let bell = Bell::new(&intake.links.epoll).map_err(StartError::System)?;
-        intake.set_waker(Waker::from(Arc::new(bell)));
-        Ok((intake.peers.clone(), Self { intake, has_timed_out: false }))
+    pub(crate) fn new(ready: ReadyInputs<T>) -> Result<(Peers, Self), StartError> {
+        let waker = EventFdWaker::new(&ready.links.epoll).map_err(StartError::System)?;
+        ready.set_waker(Waker::from(Arc::new(waker)));
+        Ok((ready.peers.clone(), Self { ready, has_timed_out: false }))
     }
 }
 
@@ -93,7 +93,7 @@ impl<T> Inputs<T> {
     /// A handle by which other threads add input.
     #[must_use]
     pub fn sender(&self) -> InputSender<T> {
-        self.intake.sender()
+        self.ready.sender()
     }
 
     /// Waits for the next input. Before it waits, it writes what was sent.
@@ -101,7 +101,7 @@ impl<T> Inputs<T> {
     /// Returns `None` once the transport was stopped, and all earlier input was taken.
     pub fn recv(&mut self) -> Option<Input<T>> {
         self.wait_until(None);
-        self.intake.next()
+        self.ready.next()
     }
 
     /// Like [`Inputs::recv`], until a deadline.
@@ -128,8 +128,8 @@ impl<T> Inputs<T> {
     /// # Errors
     /// `Empty` if there is no input, and `Disconnected` after a stop.
     pub fn try_recv(&mut self) -> Result<Input<T>, TryRecvError> {
-        self.look(clock::now(), false);
-        self.intake.try_next()
+        self.poll_input(clock::now(), false);
+        self.ready.try_next()
     }
 
     /// The predecessor of [`Inputs::recv_deadline`]. It returns `None` for a timeout, and `Input::Stopped` after a stop.
@@ -157,7 +157,7 @@ impl<T> Inputs<T> {
         if !self.wait_until(deadline) {
             return Err(RecvTimeoutError::Timeout);
         }
-        self.intake.next().ok_or(RecvTimeoutError::Disconnected)
+        self.ready.next().ok_or(RecvTimeoutError::Disconnected)
     }
 
     /// Returns true when an input is ready or the transport has stopped, and false at the deadline.
@@ -168,12 +168,12 @@ impl<T> Inputs<T> {
             if is_late && !mem::replace(&mut self.has_timed_out, true) {
                 return false;
             }
-            if self.look(now, is_late) {
+            if self.poll_input(now, is_late) {
                 self.has_timed_out = false;
                 return true;
             }
             if is_late {
-                self.intake.peers.flush();
+                self.ready.peers.flush();
                 return false;
             }
             let left = deadline.map_or(WAIT_MAX, |at| at.saturating_duration_since(now).min(WAIT_MAX));
@@ -183,40 +183,40 @@ impl<T> Inputs<T> {
 
     /// Returns true if input is ready. `is_thorough` is true if no wait follows, which would find what the sockets have.
     #[inline]
-    pub(crate) fn look(&mut self, now: Instant, is_thorough: bool) -> bool {
-        let is_round_over = self.intake.is_round_over(now);
+    pub(crate) fn poll_input(&mut self, now: Instant, is_thorough: bool) -> bool {
+        let is_round_over = self.ready.is_round_over(now);
         if is_round_over {
-            self.intake.begin_round(now);
-            self.intake.peers.write_slice();
-        } else if self.intake.has_ready() {
+            self.ready.begin_round(now);
+            self.ready.peers.write_slice();
+        } else if self.ready.has_ready() {
             return true;
         }
-        // The links get their turn, however much mail there is.
+        // The links get their turn, however much input is queued.
         if is_round_over || is_thorough {
-            self.intake.links.poll(Duration::ZERO);
+            self.ready.links.poll(Duration::ZERO);
         }
-        self.intake.look(now);
-        self.intake.has_ready()
+        self.ready.refill(now);
+        self.ready.has_ready()
     }
 
-    /// The input has drained: writes what was sent. Returns true if the thread may sleep, and its mail then wakes it.
+    /// The input has drained: writes what was sent. Returns true if the thread may sleep, and its input queue then wakes it.
     pub(crate) fn begin_wait(&self) -> bool {
-        let may_sleep = self.intake.begin_wait();
-        !self.intake.peers.write_slice() && may_sleep
+        let may_sleep = self.ready.begin_wait();
+        !self.ready.peers.write_slice() && may_sleep
     }
 
     /// Sleeps until there may be input, and notes which links have data. Returns the time.
     pub(crate) fn wait(&mut self, timeout: Duration) -> Instant {
-        self.intake.links.poll(timeout);
-        self.intake.end_wait();
+        self.ready.links.poll(timeout);
+        self.ready.end_wait();
         let now = clock::now();
-        self.intake.begin_round(now);
+        self.ready.begin_round(now);
         now
     }
 }
 
 impl<T> fmt::Debug for Inputs<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Inputs").field(self.intake.peers.transport()).finish()
+        f.debug_tuple("Inputs").field(self.ready.peers.transport()).finish()
     }
 }

@@ -1,11 +1,11 @@
 //! A connection whose handshake is complete, as its reader sees it.
 
 use super::writer::Writing;
+use crate::data_path::receive::Signals;
 use crate::net::conn::Conn;
 use crate::proto::http::body::BodyDecoder;
 use crate::proto::stream::Echo;
 use crate::rules::Rule;
-use crate::shared::receive::Signals;
 
 /// A connection to be read.
 pub(super) struct Established {

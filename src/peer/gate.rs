@@ -6,6 +6,7 @@ use std::time::Instant;
 
 use super::Peer;
 use super::context::PeerContext;
+use crate::data_path::send::stream::StreamSender;
 use crate::event::Event;
 use crate::net::answer::Answer;
 use crate::net::conn::SocketHandle;
@@ -14,7 +15,6 @@ use crate::proto::handshake::start::write_start_probe;
 use crate::proto::link::processes::{Address, Claim, Connectivity, Processes, Verdict};
 use crate::proto::peer_url::PeerUrl;
 use crate::runtime::clock;
-use crate::shared::stream::StreamSender;
 
 pub(crate) struct Gate {
     peer: Rc<PeerContext>,

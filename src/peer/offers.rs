@@ -7,9 +7,9 @@ use std::time::Instant;
 
 use super::context::PeerContext;
 use super::writer::Writer;
+use crate::data_path::receive::Delivery;
 use crate::proto::codec::StreamKind;
 use crate::runtime::clock;
-use crate::shared::receive::Delivery;
 
 pub(super) struct Offers {
     peer: Rc<PeerContext>,

@@ -13,6 +13,8 @@ use super::established::{Established, Incoming};
 use super::offers::Offers;
 use super::writer::Writer;
 use crate::buf::Block;
+use crate::data_path::receive::half::{Reader, ReceiveHalf, ReceiveState, RuntimeLink};
+use crate::data_path::receive::{Arrival, Receiver, Recipient, Signals};
 use crate::net::conn::SocketHandle;
 use crate::proto::codec::{Batch, StreamKind};
 use crate::proto::status::Action;
@@ -20,8 +22,6 @@ use crate::proto::stream::{ReadError, Step};
 use crate::requests::LinkReader;
 use crate::rules::Rule;
 use crate::runtime::driver::Socket;
-use crate::shared::receive::inlet::{Driver, Inlet, ReceiveState, RuntimeLink};
-use crate::shared::receive::{Arrival, Receiver, Recipient, Signals};
 
 /// The core reads a link whose data an engine has left unread at so many ticks in a row.
 const UNREAD_TICKS_MAX: u8 = 2;
@@ -39,7 +39,7 @@ pub(super) struct ReadLoop {
     writer: Rc<Writer>,
     offers: Rc<Offers>,
     /// Set while there is a connection.
-    connection: RefCell<Option<(Arc<Inlet>, Rc<SocketHandle>)>>,
+    connection: RefCell<Option<(Arc<ReceiveHalf>, Rc<SocketHandle>)>>,
     /// How many heartbeats the connection had received when the application last stopped reading it.
     returned_at: Cell<Option<u64>>,
     /// The socket of the last [`LinkReader`], which may outlive its connection.
@@ -78,22 +78,25 @@ impl ReadLoop {
     }
 
     /// Calls `work`, unless there is no connection or the application is reading it right now.
-    fn with_state<T>(&self, work: impl FnOnce(&Inlet, &SocketHandle, &mut ReceiveState) -> T) -> Option<T> {
+    fn with_state<T>(
+        &self,
+        work: impl FnOnce(&ReceiveHalf, &SocketHandle, &mut ReceiveState) -> T,
+    ) -> Option<T> {
         let connection = self.connection.borrow();
-        let (inlet, socket) = connection.as_ref()?;
+        let (half, socket) = connection.as_ref()?;
         if socket.is_shut_down() {
             // The core does not wait for an application that ignores a closed link.
-            inlet.signal.raise();
+            half.signal.raise();
         }
-        inlet.state.try_lock().map(|mut state| work(inlet, socket, &mut state))
+        half.state.try_lock().map(|mut state| work(half, socket, &mut state))
     }
 
     /// Every 100 ms. Returns true if the connection has timed out, and must be shut down.
     pub(super) fn tick(&self, now: Instant) -> bool {
-        let error = self.with_state(|inlet, socket, state| {
+        let error = self.with_state(|half, socket, state| {
             state.receiver.publish_counts();
-            if state.driver != Driver::Core {
-                self.watch_application(inlet, socket, state, now);
+            if state.reader != Reader::Core {
+                self.watch_application(half, socket, state, now);
             }
             let decoder = &mut state.receiver.decoder;
             let is_unheard = decoder.is_held() && self.peer.is_unheard(self.kind, now);
@@ -105,7 +108,7 @@ impl ReadLoop {
     /// Data that the application leaves unread are no silence. The core reads them for an engine.
     fn watch_application(
         &self,
-        inlet: &Inlet,
+        half: &ReceiveHalf,
         socket: &SocketHandle,
         state: &mut ReceiveState,
         now: Instant,
@@ -129,20 +132,20 @@ impl ReadLoop {
             state.unread_ticks = Some(ticks + 1);
             if ticks + 1 == UNREAD_TICKS_MAX {
                 engine.presence().note_absent();
-                inlet.leave_to_core(state, Ok(()));
+                half.leave_to_core(state, Ok(()));
             }
         }
     }
 
-    /// Makes the core the driver, unless the application is reading right now.
+    /// Makes the core the reader, unless the application is reading right now.
     pub(super) fn take_over(&self) {
-        self.with_state(|inlet, _, state| inlet.leave_to_core(state, Ok(())));
+        self.with_state(|half, _, state| half.leave_to_core(state, Ok(())));
     }
 
     /// Closes the connection, and delivers nothing more of it.
     pub(super) fn abandon(&self) {
-        if let Some((inlet, socket)) = &*self.connection.borrow() {
-            inlet.abandon();
+        if let Some((half, socket)) = &*self.connection.borrow() {
+            half.abandon();
             socket.shutdown();
             self.time_out(ReadError::Eof);
         }
@@ -176,17 +179,17 @@ impl ReadLoop {
         let reads_links =
             transport.application.reading_engine().is_some() || transport.config.link_runtime.is_some();
         let socket = (link.is_some() && reads_links).then(|| from.conn.duplicate().ok()).flatten();
-        let inlet = Inlet::new(receiver, socket);
-        self.connection.replace(Some((Arc::clone(&inlet), from.conn.socket())));
+        let half = ReceiveHalf::new(receiver, socket);
+        self.connection.replace(Some((Arc::clone(&half), from.conn.socket())));
         self.returned_at.set(None);
         self.timed_out.set(None);
         peer.note_reading(self.kind);
 
-        let ended = peer.transport.core.guarded(Box::pin(self.read_loop(&mut from, &inlet))).await;
+        let ended = peer.transport.core.guarded(Box::pin(self.read_loop(&mut from, &half))).await;
         let ended = ended.and_then(|Err(error)| self.timed_out.take().or(error));
 
         self.connection.replace(None);
-        drop(inlet);
+        drop(half);
         peer.note_read_to_end(self.kind, ended.as_ref());
         let_go();
         match link {
@@ -204,18 +207,18 @@ impl ReadLoop {
     async fn read_loop(
         &self,
         from: &mut Established,
-        inlet: &Arc<Inlet>,
+        half: &Arc<ReceiveHalf>,
     ) -> Result<Infallible, Option<ReadError>> {
         // A link with credits gets its first grant.
         from.take_signals(Signals::default());
         self.offers.with_delivery(|_| ());
         // Messages of the last connection may still wait, and each new connection would add to them.
-        self.wait_for_application(from, inlet).await?;
+        self.wait_for_application(from, half).await?;
         let mut lent = Block::default();
-        let mut next = if self.should_invite(inlet, 0) {
+        let mut next = if self.should_invite(half, 0) {
             Next::Invite
         } else {
-            self.decode(from, inlet, &mut lent, None)?
+            self.decode(from, half, &mut lent, None)?
         };
         loop {
             let mut read = None;
@@ -227,13 +230,13 @@ impl ReadLoop {
                     read = Some((count.map_err(|error| ReadError::Connection(error.kind()))?, room));
                 }
                 Next::Pause => {
-                    self.wait_for_application(from, inlet).await?;
+                    self.wait_for_application(from, half).await?;
                     self.peer.transport.core.next_turn().await;
                 }
-                Next::WaitForRoom => self.wait_for_room(from, inlet).await?,
-                Next::Invite => Box::pin(self.let_application_read(from, inlet)).await?,
+                Next::WaitForRoom => self.wait_for_room(from, half).await?,
+                Next::Invite => Box::pin(self.let_application_read(from, half)).await?,
             }
-            next = self.decode(from, inlet, &mut lent, read)?;
+            next = self.decode(from, half, &mut lent, read)?;
         }
     }
 
@@ -243,18 +246,18 @@ impl ReadLoop {
     fn decode(
         &self,
         from: &mut Established,
-        inlet: &Inlet,
+        half: &ReceiveHalf,
         lent: &mut Block,
         read: Option<(usize, usize)>,
     ) -> Result<Next, ReadError> {
         let context = &self.peer.transport;
         let now = context.core.now();
-        let receiver = &mut inlet.state.lock().receiver;
+        let receiver = &mut half.state.lock().receiver;
         if let Some((count, room)) = read {
             receiver.decoder.begin_read(now, std::mem::take(lent), count)?;
             self.offers.handle_read(self.kind, now, count, count < room);
         }
-        if inlet.is_abandoned() {
+        if half.is_abandoned() {
             return Err(ReadError::Eof);
         }
         // All streams of a transport share one batch on a core: it is empty again before another task runs.
@@ -271,7 +274,7 @@ impl ReadLoop {
         if self.peer.is_stopping() && !self.writer.is_closing() {
             return Err(ReadError::Eof);
         }
-        if self.should_invite(inlet, receiver.decoder.link_heartbeats()) {
+        if self.should_invite(half, receiver.decoder.link_heartbeats()) {
             return Ok(Next::Invite);
         }
         let (block, range) = receiver.decoder.lend();
@@ -281,13 +284,13 @@ impl ReadLoop {
 
     /// An engine reads whenever it is present, and a `LinkRuntime` when the link comes up and after each heartbeat.
     #[inline]
-    fn should_invite(&self, inlet: &Inlet, heartbeats: u64) -> bool {
-        let Some(socket) = inlet.socket.as_ref().filter(|_| !inlet.needs_core()) else { return false };
+    fn should_invite(&self, half: &ReceiveHalf, heartbeats: u64) -> bool {
+        let Some(socket) = half.socket.as_ref().filter(|_| !half.needs_core()) else { return false };
         if let Some(engine) = self.peer.transport.shared.application.reading_engine() {
             let has_waiting = self.offers.with_delivery(|delivery| delivery.lists.left_of(self.kind) > 0);
             return engine.presence().is_present()
                 && !(has_waiting && Rule::EngineReadsAfterCore.holds())
-                && !engine.awaits_restart(inlet.peer.id);
+                && !engine.awaits_restart(half.peer.id);
         }
         // A stalled runtime must not be given one link after another.
         let last_reader = self.last_reader.borrow();
@@ -296,41 +299,41 @@ impl ReadLoop {
         self.returned_at.get() != Some(heartbeats) && !has_reader
     }
 
-    /// Handles the news of the application's thread, until the core is the driver again or the link is closed.
+    /// Handles what the application's thread hands off, until the core is the reader again or the link is closed.
     async fn let_application_read(
         &self,
         from: &mut Established,
-        inlet: &Arc<Inlet>,
+        half: &Arc<ReceiveHalf>,
     ) -> Result<(), Option<ReadError>> {
         let transport = &self.peer.transport.shared;
         let handle = from.conn.socket();
-        inlet.invite(handle.replace_opener(None));
+        half.invite(handle.replace_opener(None));
         if let Some(engine) = transport.application.reading_engine() {
-            engine.post_link(inlet);
+            engine.post_link(half);
         } else if let Some((runtime, socket)) =
-            transport.config.link_runtime.as_ref().zip(inlet.socket.clone())
+            transport.config.link_runtime.as_ref().zip(half.socket.clone())
         {
             self.last_reader.replace(Arc::downgrade(&socket));
             runtime.spawn(LinkReader::new(RuntimeLink {
-                inlet: Arc::downgrade(inlet),
+                half: Arc::downgrade(half),
                 socket,
-                peer: inlet.peer.id,
+                peer: half.peer.id,
             }));
         }
         loop {
-            inlet.signal.raised().await;
-            let news = inlet.take_news();
-            if let Some(signals) = news.signals {
+            half.signal.raised().await;
+            let handoff = half.take_handoff();
+            if let Some(signals) = handoff.signals {
                 from.take_signals(signals);
             }
             // This also grants the credit that the signals allow.
             self.offers.with_delivery(|delivery| {
-                if let Some((arrival, mut batch)) = news.for_core.filter(|_| !inlet.is_abandoned()) {
+                if let Some((arrival, mut batch)) = handoff.for_core.filter(|_| !half.is_abandoned()) {
                     delivery.receive(arrival, &mut batch);
                 }
             });
-            if let Some(result) = news.end {
-                let mut state = inlet.state.lock();
+            if let Some(result) = handoff.end {
+                let mut state = half.state.lock();
                 handle.replace_opener(state.opener.take());
                 self.returned_at.set(Some(state.receiver.decoder.link_heartbeats()));
                 return result;
@@ -343,32 +346,36 @@ impl ReadLoop {
 
     /// Stops reading while the waiting lists hold the stream. No read is in flight meanwhile, so that a stop or a pause can end the
     /// wait at any time. The error stands for a panic of the application.
-    async fn wait_for_application(&self, from: &Established, inlet: &Inlet) -> Result<(), Option<ReadError>> {
+    async fn wait_for_application(
+        &self,
+        from: &Established,
+        half: &ReceiveHalf,
+    ) -> Result<(), Option<ReadError>> {
         if !self.offers.holds(self.kind) {
             return Ok(());
         }
         self.peer.transport.core.count(|stats| stats.host_full_waits += 1);
-        if !self.hold(inlet, self.offers.wait_for_application(self.kind, || from.is_closed())).await {
+        if !self.hold(half, self.offers.wait_for_application(self.kind, || from.is_closed())).await {
             return Err(None);
         }
         if self.offers.holds(self.kind) { Err(Some(CLOSED_UNREAD)) } else { Ok(()) }
     }
 
     /// Does not read for a while, because another connection has the memory for large frames.
-    async fn wait_for_room(&self, from: &Established, inlet: &Inlet) -> Result<(), ReadError> {
+    async fn wait_for_room(&self, from: &Established, half: &ReceiveHalf) -> Result<(), ReadError> {
         let peer = &self.peer;
         let is_over = || peer.is_stopping() || from.is_closed();
-        self.hold(inlet, peer.waits.unless(is_over, peer.transport.core.sleep(ROOM_INTERVAL)))
+        self.hold(half, peer.waits.unless(is_over, peer.transport.core.sleep(ROOM_INTERVAL)))
             .await
             .ok_or(CLOSED_UNREAD)
     }
 
     /// The time of this wait does not count as the peer's silence.
-    async fn hold<T>(&self, inlet: &Inlet, wait: impl Future<Output = T>) -> T {
+    async fn hold<T>(&self, half: &ReceiveHalf, wait: impl Future<Output = T>) -> T {
         let core = &self.peer.transport.core;
-        inlet.state.lock().receiver.decoder.hold(core.now());
+        half.state.lock().receiver.decoder.hold(core.now());
         let result = wait.await;
-        inlet.state.lock().receiver.decoder.resume(core.now());
+        half.state.lock().receiver.decoder.resume(core.now());
         result
     }
 }

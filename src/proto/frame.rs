@@ -1,8 +1,8 @@
 //! The four kinds of message that travel between two members. Queues, faults, statistics and delivery work on these types.
 //!
 //! A further kind is a variant of both enums. The compiler then names each place that must decide about it: its queue in
-//! `shared/admission.rs`, its bytes in `codec/link/encoder.rs`, and its destination in `shared/receive/delivery.rs`. These places
-//! must be found by hand:
+//! `data_path/send/admission.rs`, its bytes in `codec/link/encoder.rs`, and its destination in `data_path/receive/delivery.rs`.
+//! These places must be found by hand:
 //!
 //! - its frame type and decoder in `codec/link/`, and `unwrap` in `codec/wrapped.rs`;
 //! - a feature bit in the hello, with its `Carries`, because an older member closes a link at an unknown frame type;

@@ -7,6 +7,7 @@
 pub mod address_race;
 #[doc(hidden)]
 pub mod answers;
+pub(crate) mod backpressure;
 pub mod codec;
 #[cfg_attr(not(feature = "io"), allow(dead_code, reason = "only the transport compresses"))]
 pub(crate) mod compression;

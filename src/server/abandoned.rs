@@ -5,11 +5,11 @@ use std::net::SocketAddr;
 use std::time::Instant;
 
 use super::endpoint::Endpoint;
+use crate::data_path::peer::PeerShared;
+use crate::data_path::send::stream::StreamSender;
 use crate::event::Event;
 use crate::id::MemberId;
 use crate::runtime::clock;
-use crate::shared::peer::PeerShared;
-use crate::shared::stream::StreamSender;
 use crate::tls::TlsError;
 
 pub(super) enum Abandoned {

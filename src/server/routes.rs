@@ -4,6 +4,7 @@ use bytes::Bytes;
 
 use super::limits::Permit;
 use super::serve::{Response, Served, WRITE_TIMEOUT};
+use crate::data_path::receive::application::ReadsLinks;
 use crate::peer::probe::wall_time;
 use crate::proto::handshake::Refusal;
 use crate::proto::handshake::start::{add_start, asks_for_start};
@@ -14,7 +15,6 @@ use crate::requests::Responder;
 use crate::routes::{Answer, QUESTION_BYTES_MAX, Reply, Request};
 use crate::runtime::clock::now_unix_s;
 use crate::runtime::{clock, oneshot};
-use crate::shared::application::ReadsLinks;
 use crate::tls::READ_ONLY_UNIT;
 
 /// The limit on probes per second that get a response. 128 members send 64.

@@ -4,6 +4,7 @@
 use std::rc::Rc;
 
 use super::serve::{Served, member_of};
+use crate::data_path::transport::TransportShared;
 use crate::event::{Event, RejectReason};
 use crate::id::MemberId;
 use crate::proto::codec::{Implausible, is_forwarded};
@@ -13,7 +14,6 @@ use crate::proto::link::processes::{Address, Claim, Verdict};
 use crate::raftpb::{ClassCounts, Message};
 use crate::rules::Rule;
 use crate::runtime::{clock, oneshot};
-use crate::shared::transport::TransportShared;
 use crate::tls::CertifiedMember;
 
 /// The claim of a request that arrives now. The request may have waited in a backlog or a proxy until its sender gave it up.

@@ -9,6 +9,7 @@ use bytes::Bytes;
 
 use super::endpoint::Endpoint;
 use super::serve::{Response, Served, member_of};
+use crate::data_path::groups::OpenGroup;
 use crate::event::{Event, RejectReason};
 use crate::id::MemberId;
 use crate::metrics::PeerMetrics;
@@ -21,7 +22,6 @@ use crate::proto::snapshot::{
 use crate::raft::{Origin, Raft, Via};
 use crate::raftpb::{ClassCounts, Message, MessageType};
 use crate::runtime::clock::now_unix_s;
-use crate::shared::groups::OpenGroup;
 use crate::snapshot::{SinkError, SnapshotSink};
 use crate::transfer::{
     Ended, LOCAL_WAIT, PART_BYTES_MIN, PartialSnapshot, Receiving, Slot, SlotKind, StallTimeout, WriteBehind,

@@ -7,6 +7,8 @@ use bytes::Bytes;
 use super::{Application, Transport};
 use crate::config::Config;
 use crate::cores::Cores;
+use crate::data_path::peer::PeerShared;
+use crate::data_path::send::SendCall;
 use crate::engine::{Engine, SendError};
 use crate::error::StartError;
 use crate::event::DropReason;
@@ -14,8 +16,6 @@ use crate::id::MemberId;
 use crate::proto::codec::StreamKind;
 use crate::raftpb::Priority;
 use crate::runtime::message::Dirty;
-use crate::shared::peer::PeerShared;
-use crate::shared::send::SendCall;
 
 impl Transport {
     /// Like [`Transport::start`], for an engine that has its own messages. It receives what other members send with

@@ -15,7 +15,7 @@ type Task<T> = Pin<Box<dyn Future<Output = T>>>;
 
 pub(crate) struct Waits<T> {
     on: On<T>,
-    /// The engine's mail, or its own yield, has woken it.
+    /// The engine's input queue, or its own yield, has woken it.
     pub(crate) woken: Arc<Woken>,
 }
 

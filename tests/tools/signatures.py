@@ -14,7 +14,7 @@ from typing import Any
 Item = dict[str, Any]
 
 # rustdoc lists these automatic traits too, but programs cannot name them.
-UNSTABLE_TRAITS = {"Freeze", "StructuralPartialEq", "UnsafeUnpin"}
+UNSTABLE_TRAITS = {"Freeze", "StructuralPartialEq", "TrivialClone", "UnsafeUnpin"}
 
 # A caller does not notice these.
 IGNORED_KEYS = {"id", "has_body", "is_const", "default_unstable"}

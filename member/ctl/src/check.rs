@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use raftring_member::status_report::Report;
-use raftring_member::tally::{Ruling, Witness, doubted_sources, tally};
+use raftring_member::tally::{Ruling, Sample, doubted_sources, tally};
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -49,7 +49,7 @@ struct Verdict {
     unstored: Option<String>,
     /// The replicas with those digests, by the URLs of their members.
     #[serde(skip)]
-    replicas: BTreeMap<String, (Witness, Ruling)>,
+    replicas: BTreeMap<String, (Sample, Ruling)>,
     /// The ids of further replicas that differ, although they were not compared.
     #[serde(skip)]
     doubted_sources: BTreeSet<u64>,
@@ -59,7 +59,7 @@ struct Verdict {
 struct Found {
     url: String,
     index: u64,
-    witness: Witness,
+    sample: Sample,
 }
 
 /// A member that has responded, and the address at which it has responded.
@@ -274,8 +274,8 @@ fn fetch_digests(
             Ok(Outcome { index: 0, .. }) => _ = verdict.unchecked.insert(url, MISSED.to_owned()),
             Ok(Outcome { index, digest: Some(digest), replica, marked, copy, source, .. }) => {
                 let source = source.or_else(|| copy.then_some(UNKNOWN_SOURCE));
-                let witness = Witness { id: replica, digest, is_marked: marked, source };
-                found.push(Found { url, index, witness });
+                let sample = Sample { id: replica, digest, is_marked: marked, source };
+                found.push(Found { url, index, sample });
             }
             Ok(_) => {
                 verdict.without_digest.push(url.clone());
@@ -298,9 +298,9 @@ fn compare(client: &Client, survey: &Survey, shard: Option<u16>, id: u64) -> Res
     }
     vouch_for_copies(client, survey, &verdict);
     let changes = verdict.changes();
-    let has_marked = verdict.replicas.values().any(|(witness, _)| witness.is_marked);
+    let has_marked = verdict.replicas.values().any(|(sample, _)| sample.is_marked);
     if changes.is_empty() && verdict.different.is_empty() && has_marked {
-        verdict.unstored = Some(NO_WITNESS.to_owned());
+        verdict.unstored = Some(NO_SAMPLE.to_owned());
     } else if !changes.is_empty() {
         verdict.unstored = store(client, survey, &verdict, &changes).err().map(|problem| problem.message);
     }
@@ -310,8 +310,8 @@ fn compare(client: &Client, survey: &Survey, shard: Option<u16>, id: u64) -> Res
 /// This comes before the verdict, so that no right copy inherits the difference of its source. A copy that misses the call stays a
 /// copy, which is safe.
 fn vouch_for_copies(client: &Client, survey: &Survey, verdict: &Verdict) {
-    for (url, (witness, ruling)) in &verdict.replicas {
-        let source = witness.source.filter(|source| *source != UNKNOWN_SOURCE);
+    for (url, (sample, ruling)) in &verdict.replicas {
+        let source = sample.source.filter(|source| *source != UNKNOWN_SOURCE);
         if let (true, Some(source), Ok(member)) = (ruling.is_vouched, source, survey.find(url)) {
             let _ = call(client, member, &json!({"call": "vouch", "shard": verdict.shard, "source": source}));
         }
@@ -352,7 +352,7 @@ fn store(
 /// No replica has this id.
 const UNKNOWN_SOURCE: u64 = 0;
 
-const NO_WITNESS: &str = "each compared replica counts as different, and too few were compared to clear that: see `raftring-ctl status`";
+const NO_SAMPLE: &str = "each compared replica counts as different, and too few were compared to clear that: see `raftring-ctl status`";
 
 const MISSED: &str = "it has missed the check, as when it restarts, gets a snapshot, or more than four checks run: check again";
 
@@ -365,12 +365,12 @@ impl Verdict {
         for missed in found.extract_if(.., |it| it.index != self.index) {
             self.unchecked.insert(missed.url, MISSED.to_owned());
         }
-        let witnesses = Vec::from_iter(found.iter().map(|it| it.witness.clone()));
-        let rulings = tally(&witnesses, has_asked_all && self.unchecked.is_empty());
-        self.doubted_sources = doubted_sources(&witnesses, &rulings);
-        for (Found { url, witness, .. }, ruling) in found.into_iter().zip(rulings) {
-            self.digests.insert(url.clone(), witness.digest.clone());
-            self.replicas.insert(url, (witness, ruling));
+        let samples = Vec::from_iter(found.iter().map(|it| it.sample.clone()));
+        let rulings = tally(&samples, has_asked_all && self.unchecked.is_empty());
+        self.doubted_sources = doubted_sources(&samples, &rulings);
+        for (Found { url, sample, .. }, ruling) in found.into_iter().zip(rulings) {
+            self.digests.insert(url.clone(), sample.digest.clone());
+            self.replicas.insert(url, (sample, ruling));
         }
         let outvoted = self.replicas.iter().filter(|(_, (_, ruling))| ruling.is_outvoted);
         self.different = outvoted.map(|(url, _)| url.clone()).collect();
@@ -378,18 +378,18 @@ impl Verdict {
 
     /// The members whose replica begins or ends to count as different.
     fn changes(&self) -> BTreeSet<&String> {
-        let changes = |(witness, ruling): &(Witness, Ruling)| {
-            ruling.is_cleared || ruling.is_outvoted && !witness.is_marked
+        let changes = |(sample, ruling): &(Sample, Ruling)| {
+            ruling.is_cleared || ruling.is_outvoted && !sample.is_marked
         };
         self.replicas.iter().filter(|(_, replica)| changes(replica)).map(|(url, _)| url).collect()
     }
 
     /// The number of replicas, present or gone, that are no copy of a compared one.
     fn count_origins(&self) -> usize {
-        let witnesses = self.replicas.values().map(|(witness, _)| witness);
-        let is_compared = |id: &u64| witnesses.clone().any(|it| it.id == Some(*id));
-        let absent_sources = witnesses.clone().filter_map(|it| it.source).filter(|id| !is_compared(id));
-        witnesses.clone().filter(|it| it.source.is_none()).count() + BTreeSet::from_iter(absent_sources).len()
+        let samples = self.replicas.values().map(|(sample, _)| sample);
+        let is_compared = |id: &u64| samples.clone().any(|it| it.id == Some(*id));
+        let absent_sources = samples.clone().filter_map(|it| it.source).filter(|id| !is_compared(id));
+        samples.clone().filter(|it| it.source.is_none()).count() + BTreeSet::from_iter(absent_sources).len()
     }
 
     /// Says why the replicas are not known to be equal. A state machine that offers no digest raises no doubt.
@@ -436,8 +436,8 @@ mod tests {
 
     fn judged(found: &[(&str, u64, &str)]) -> Verdict {
         let found_of = |&(url, index, digest): &(&str, u64, &str)| {
-            let witness = Witness { digest: digest.to_owned(), ..Witness::default() };
-            Found { url: url.to_owned(), index, witness }
+            let sample = Sample { digest: digest.to_owned(), ..Sample::default() };
+            Found { url: url.to_owned(), index, sample }
         };
         let mut verdict = Verdict::default();
         verdict.judge(found.iter().map(found_of).collect(), true);
@@ -466,8 +466,8 @@ mod tests {
     fn an_agreement_of_copies_is_named_as_such() {
         let is_named = |sources: [Option<u64>; 3]| {
             let found_of = |(source, id): (Option<u64>, u64)| {
-                let witness = Witness { id: Some(id), source, ..Witness::default() };
-                Found { url: id.to_string(), index: 7, witness }
+                let sample = Sample { id: Some(id), source, ..Sample::default() };
+                Found { url: id.to_string(), index: 7, sample }
             };
             let mut verdict = Verdict::default();
             verdict.judge(sources.into_iter().zip(1..).map(found_of).collect(), true);

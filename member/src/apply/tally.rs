@@ -10,10 +10,10 @@ use crate::rules::Rule;
 
 /// A replica that has given its digest.
 #[derive(Clone, Debug, Default)]
-pub struct Witness {
+pub struct Sample {
     /// Release 0.5.0 sends no id.
     pub id: Option<u64>,
-    /// The digest, in any form that is the same for all witnesses.
+    /// The digest, in any form that is the same for all samples.
     pub digest: String,
     /// The replica counts as different already.
     pub is_marked: bool,
@@ -32,52 +32,51 @@ pub struct Ruling {
     pub is_vouched: bool,
 }
 
-/// Returns a ruling for each witness. `is_complete` says that the group has no other replica.
-pub fn tally(witnesses: &[Witness], is_complete: bool) -> Vec<Ruling> {
-    let is_unanimous = witnesses.iter().all(|it| it.digest == witnesses[0].digest);
-    let majority = digest_of_majority(witnesses);
-    let has_compared_all = is_complete && witnesses.len() > 1;
-    let rule_on = |witness: &Witness| {
-        let is_outvoted = !is_unanimous && majority != Some(&witness.digest);
+/// Returns a ruling for each sample. `is_complete` says that the group has no other replica.
+pub fn tally(samples: &[Sample], is_complete: bool) -> Vec<Ruling> {
+    let is_unanimous = samples.iter().all(|it| it.digest == samples[0].digest);
+    let majority = digest_of_majority(samples);
+    let has_compared_all = is_complete && samples.len() > 1;
+    let rule_on = |sample: &Sample| {
+        let is_outvoted = !is_unanimous && majority != Some(&sample.digest);
         let may_clear = majority.is_some() || has_compared_all;
-        let may_vouch = has_compared_all || is_independent(witness, witnesses);
+        let may_vouch = has_compared_all || is_independent(sample, samples);
         Ruling {
             is_outvoted,
-            is_cleared: !is_outvoted && witness.is_marked && may_clear,
-            is_vouched: !is_outvoted && witness.source.is_some() && may_vouch,
+            is_cleared: !is_outvoted && sample.is_marked && may_clear,
+            is_vouched: !is_outvoted && sample.source.is_some() && may_vouch,
         }
     };
-    witnesses.iter().map(rule_on).collect()
+    samples.iter().map(rule_on).collect()
 }
 
 /// Returns the ids of the replicas that have missed the check, and differ nevertheless: a copy of each has just been outvoted. Such
 /// a source would otherwise return as the only replica with a say.
-pub fn doubted_sources(witnesses: &[Witness], rulings: &[Ruling]) -> BTreeSet<u64> {
-    let is_contradicted =
-        |copy: &Witness| witnesses.iter().any(|it| !it.is_marked && it.digest != copy.digest);
-    let outvoted = witnesses.iter().zip(rulings).filter(|(it, ruling)| ruling.is_outvoted && !it.is_marked);
+pub fn doubted_sources(samples: &[Sample], rulings: &[Ruling]) -> BTreeSet<u64> {
+    let is_contradicted = |copy: &Sample| samples.iter().any(|it| !it.is_marked && it.digest != copy.digest);
+    let outvoted = samples.iter().zip(rulings).filter(|(it, ruling)| ruling.is_outvoted && !it.is_marked);
     let copies =
-        outvoted.map(|(it, _)| it).filter(|it| is_contradicted(it) && source_of(it, witnesses).is_none());
+        outvoted.map(|(it, _)| it).filter(|it| is_contradicted(it) && source_of(it, samples).is_none());
     copies.filter_map(|it| it.source).filter(|&id| id != 0 && Rule::SourceSharesDoubt.holds()).collect()
 }
 
-fn source_of<'a>(copy: &Witness, witnesses: &'a [Witness]) -> Option<&'a Witness> {
+fn source_of<'a>(copy: &Sample, samples: &'a [Sample]) -> Option<&'a Sample> {
     let source = copy.source?;
-    witnesses.iter().find(|it| it.id == Some(source))
+    samples.iter().find(|it| it.id == Some(source))
 }
 
-fn is_independent(witness: &Witness, witnesses: &[Witness]) -> bool {
-    witness.source.is_none()
-        || source_of(witness, witnesses).is_some_and(|source| source.digest != witness.digest)
-        || !Rule::CopyIsNoWitness.holds()
+fn is_independent(sample: &Sample, samples: &[Sample]) -> bool {
+    sample.source.is_none()
+        || source_of(sample, samples).is_some_and(|source| source.digest != sample.digest)
+        || !Rule::CopyIsNoEvidence.holds()
 }
 
-fn has_say(witness: &Witness, witnesses: &[Witness]) -> bool {
-    let has_marked_source = source_of(witness, witnesses).is_some_and(|source| source.is_marked);
-    !witness.is_marked && (!has_marked_source || is_independent(witness, witnesses))
+fn has_say(sample: &Sample, samples: &[Sample]) -> bool {
+    let has_marked_source = source_of(sample, samples).is_some_and(|source| source.is_marked);
+    !sample.is_marked && (!has_marked_source || is_independent(sample, samples))
 }
 
-/// The witnesses that have a say, and the same digest.
+/// The samples that have a say, and the same digest.
 #[derive(Default)]
 struct Side {
     all: usize,
@@ -91,12 +90,12 @@ impl Side {
     }
 }
 
-fn digest_of_majority(witnesses: &[Witness]) -> Option<&String> {
+fn digest_of_majority(samples: &[Sample]) -> Option<&String> {
     let mut sides = BTreeMap::<&String, Side>::new();
-    for witness in witnesses.iter().filter(|it| has_say(it, witnesses)) {
-        let side = sides.entry(&witness.digest).or_default();
+    for sample in samples.iter().filter(|it| has_say(it, samples)) {
+        let side = sides.entry(&sample.digest).or_default();
         side.all += 1;
-        side.independent += usize::from(is_independent(witness, witnesses));
+        side.independent += usize::from(is_independent(sample, samples));
     }
     let total: usize = sides.values().map(Side::weight).sum();
     let (digest, side) = sides.into_iter().find(|(_, side)| 2 * side.weight() > total)?;
@@ -111,13 +110,13 @@ mod tests {
     /// Each word is a replica, whose ids count from 1: its digest, then `!` if it is marked, or the id of its source. Returns the ids
     /// of the replicas whose ruling matches.
     fn ruled(replicas: &str, is_complete: bool, matches: fn(&Ruling) -> bool) -> Vec<u64> {
-        let witness = |(word, id): (&str, u64)| Witness {
+        let sample = |(word, id): (&str, u64)| Sample {
             id: Some(id),
             digest: word[..1].to_owned(),
             is_marked: word.ends_with('!'),
             source: word[1..].parse().ok(),
         };
-        let rulings = tally(&Vec::from_iter(replicas.split(' ').zip(1..).map(witness)), is_complete);
+        let rulings = tally(&Vec::from_iter(replicas.split(' ').zip(1..).map(sample)), is_complete);
         rulings.iter().zip(1..).filter(|(ruling, _)| matches(ruling)).map(|(_, id)| id).collect()
     }
 
@@ -153,10 +152,10 @@ mod tests {
     #[test]
     fn an_absent_source_differs_with_its_copy() {
         let doubted = |is_other_marked| {
-            let other = Witness { id: Some(2), digest: "y".into(), is_marked: is_other_marked, source: None };
-            let witnesses =
-                [other, Witness { id: Some(3), digest: "x".into(), is_marked: false, source: Some(1) }];
-            Vec::from_iter(doubted_sources(&witnesses, &tally(&witnesses, false)))
+            let other = Sample { id: Some(2), digest: "y".into(), is_marked: is_other_marked, source: None };
+            let samples =
+                [other, Sample { id: Some(3), digest: "x".into(), is_marked: false, source: Some(1) }];
+            Vec::from_iter(doubted_sources(&samples, &tally(&samples, false)))
         };
         assert_eq!(doubted(false), [1]);
         assert!(doubted(true).is_empty(), "the operator may have chosen the source");

@@ -1,6 +1,6 @@
-//! The driver of a `Member`, which has its own raft thread and its own log.
+//! The executor of a `Member`, which has its own raft thread and its own log.
 //!
-//! At a write barrier the driver blocks until the log is durable. No output ever has to wait, so each one takes effect at once.
+//! At a write barrier the executor blocks until the log is durable. No output ever has to wait, so each one takes effect at once.
 //! `system` and the simulator each provide a [`Network`] and a [`Store`].
 
 use std::io;
@@ -11,7 +11,7 @@ use raft::RawNode;
 use raft::eraftpb::Message;
 use raftring::metrics::MemberMetrics;
 
-use super::ports::{Driver, OwnDisk};
+use super::ports::{Executor, OwnDisk};
 use crate::apply::work::Work;
 use crate::group::status::view::View;
 use crate::group::storage::log::Log;
@@ -22,7 +22,7 @@ use crate::wal::record::Record;
 use crate::wal::segments::Job;
 use crate::{Failure, StateMachine};
 
-/// The transport of a member. [`Driver`] describes the methods.
+/// The transport of a member. [`Executor`] describes the methods.
 pub(crate) trait Network {
     fn send(&mut self, raft: &mut RawNode<Log>, messages: Vec<Message>);
     fn forward(&mut self, leader: u64, number: u64, batch: Bytes);
@@ -49,19 +49,19 @@ pub(crate) trait Store: OwnDisk {
     fn free_bytes(&self) -> io::Result<u64>;
 }
 
-pub(crate) struct BlockingDriver<S: StateMachine, N, L> {
+pub(crate) struct BlockingExecutor<S: StateMachine, N, L> {
     network: N,
     store: L,
     applier: Sender<Vec<Work<S>>>,
 }
 
-impl<S: StateMachine, N: Network, L: Store> BlockingDriver<S, N, L> {
+impl<S: StateMachine, N: Network, L: Store> BlockingExecutor<S, N, L> {
     pub(crate) const fn new(network: N, store: L, applier: Sender<Vec<Work<S>>>) -> Self {
         Self { network, store, applier }
     }
 }
 
-impl<S: StateMachine, N: Network, L: Store> Driver<S> for BlockingDriver<S, N, L> {
+impl<S: StateMachine, N: Network, L: Store> Executor<S> for BlockingExecutor<S, N, L> {
     fn append_with_barrier(&mut self, record: &Record) -> io::Result<()> {
         self.store.persist(record)
     }

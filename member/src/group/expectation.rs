@@ -1,4 +1,4 @@
-//! What a node expects after a turn, so that its driver can spare it the turns that would have no effect.
+//! What a node expects after a turn, so that its executor can spare it the turns that would have no effect.
 //!
 //! With hundreds of shards on one thread, even a turn without work is slow, probably because of cache misses. An entry would cause
 //! eight turns at three replicas. Three or four of these change nothing that the next turn could not notice as well: a follower's

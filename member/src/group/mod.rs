@@ -1,4 +1,4 @@
-//! One Raft group, without I/O: all outputs go to a [`Driver`](ports::Driver), and time is an argument.
+//! One Raft group, without I/O: all outputs go to an [`Executor`](ports::Executor), and time is an argument.
 //!
 //! [`node`] does the wiring. Each other part owns its state, reads the [`RaftState`](raft_state::RaftState), and returns decisions.
 //! Each directory lists its own modules.
@@ -17,11 +17,11 @@
 //! | [`raft_state`], [`peers`] | have the state that all parts read |
 //! | [`ports`], [`time`] | define the node's inputs and outputs |
 //! | [`validate`] | checks a message before raft-rs gets it |
-//! | [`expectation`] | lets a driver skip turns that would have no effect |
-//! | [`blocking_driver`] | carries out the outputs of a `Member` |
+//! | [`expectation`] | lets an executor skip turns that would have no effect |
+//! | [`blocking_executor`] | carries out the outputs of a `Member` |
 //! | [`warnings`] | limits how often a trouble is logged |
 
-pub(crate) mod blocking_driver;
+pub(crate) mod blocking_executor;
 pub(crate) mod calls;
 pub(crate) mod delay;
 pub(crate) mod expectation;

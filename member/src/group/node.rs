@@ -8,7 +8,7 @@
 //! - `actions`: what the parts decide that Raft must do;
 //! - `marks`: what is known about the application's state;
 //! - `publish`: what other threads and members learn about this node;
-//! - `shard`: what the driver of a shard asks;
+//! - `shard`: what the executor of a shard asks;
 //! - `snapshots`: a part with its own state, for checkpoints, snapshot files and backups.
 
 mod actions;
@@ -27,7 +27,7 @@ use raftring::raft_rs::{self, Failover, Mail, Saves, Ticker};
 
 use self::snapshots::Snapshots;
 use super::leadership::{Followers, Leadership};
-use super::ports::{Driver, Input, Ports};
+use super::ports::{Executor, Input, Ports};
 use super::raft_state::{RaftState, StartLog};
 use super::stop::Stop;
 use super::time::Now;
@@ -64,8 +64,8 @@ pub(crate) struct Node<S: StateMachine> {
     identity: Identity,
     /// True for the root group and the shards of a member with shards.
     has_shards: bool,
-    driver: Box<dyn Driver<S>>,
-    /// The work that the driver gets next, for the applier. The list is empty between two turns.
+    executor: Box<dyn Executor<S>>,
+    /// The work that the executor gets next, for the applier. The list is empty between two turns.
     work: Vec<Work<S>>,
 
     // The calls that wait at this node.
@@ -117,7 +117,7 @@ pub(crate) struct Node<S: StateMachine> {
 }
 
 impl<S: StateMachine> Node<S> {
-    /// Returns when the driver has the work for all entries that are known to be committed.
+    /// Returns when the executor has the work for all entries that are known to be committed.
     pub(crate) fn start(
         config: &Config,
         mut log: StartLog,
@@ -128,7 +128,7 @@ impl<S: StateMachine> Node<S> {
         let identity = log.manifest.base.identity.clone();
         let hard_state = log.manifest.hard_state;
         *lock(&ports.shared_reads) =
-            SharedReads::open(config, identity.id, hard_state.start, ports.driver.direct_queue());
+            SharedReads::open(config, identity.id, hard_state.start, ports.executor.direct_queue());
         let mut node = Self {
             writes: Writes::new(identity.id, hard_state.start, log.applied.term),
             window: Window::default(),
@@ -140,7 +140,7 @@ impl<S: StateMachine> Node<S> {
             saves: if identity.shard.is_some() { Saves::always_async() } else { Saves::new() },
             identity,
             has_shards: config.shards > 0,
-            driver: ports.driver,
+            executor: ports.executor,
             work: Vec::new(),
             conf_changes: ConfChangeRequests::default(),
             waits: Waits::default(),
@@ -243,7 +243,7 @@ impl<S: StateMachine> Node<S> {
         self.fetch_entries(has_ticked);
         self.health_tracker.note_commit(&self.state);
         self.state.assert_indexes();
-        assert!(self.work.is_empty(), "a turn ends with work that the driver has not got");
+        assert!(self.work.is_empty(), "a turn ends with work that the executor has not got");
         Ok(())
     }
 
@@ -329,7 +329,7 @@ impl<S: StateMachine> Node<S> {
 
     fn handle_report(&mut self, report: Report) {
         let has_restored = matches!(report, Report::Restored);
-        self.snapshots.handle_report(&mut self.state, &mut *self.driver, &self.identity, report);
+        self.snapshots.handle_report(&mut self.state, &mut *self.executor, &self.identity, report);
         if has_restored {
             self.publish();
         }
@@ -363,7 +363,7 @@ impl<S: StateMachine> Node<S> {
         self.full_ticks = if tracker::is_shard_full(&self.state) { self.full_ticks + 1 } else { 0 };
         self.time_out_calls();
         self.state.peers.tick();
-        self.snapshots.tick(&mut self.state, &mut *self.driver);
+        self.snapshots.tick(&mut self.state, &mut *self.executor);
         self.tick_health();
         self.state_watch.tick(&self.state, self.snapshots.is_restoring());
         self.readiness.tick(&self.state, self.snapshots.is_restoring());
@@ -423,14 +423,15 @@ impl<S: StateMachine> Node<S> {
             let meter = lock(self.health_tracker.meter());
             self.state.peers.note_distances(|id| meter.distance_of(self.state.membership.home_of(id)));
         }
-        if let Some(disk) = self.driver.own_disk()
+        if let Some(disk) = self.executor.own_disk()
             && self.health_tracker.tick_disk(&self.state, disk.usage().written)
         {
             disk.begin_probe();
         }
         // While this member changes its URL, the others may be unable to dial it, so its connections do not count.
         let is_arriving = url_changes::is_arriving(&self.state, &self.identity);
-        self.health_tracker.check_connections(&self.state, |id| !is_arriving && self.driver.is_connected(id));
+        self.health_tracker
+            .check_connections(&self.state, |id| !is_arriving && self.executor.is_connected(id));
     }
 
     /// Moves all calls on as far as they get before the next round.
@@ -443,7 +444,7 @@ impl<S: StateMachine> Node<S> {
             self.review_waits();
         }
         self.flush_work();
-        self.snapshots.request_checkpoint(&self.state, &mut *self.driver, &mut self.work);
+        self.snapshots.request_checkpoint(&self.state, &mut *self.executor, &mut self.work);
         let action =
             self.stop.advance(self.state.now.elapsed, self.has_calls(), self.snapshots.has_backups());
         self.act(action);
@@ -459,7 +460,7 @@ impl<S: StateMachine> Node<S> {
         for catch_up::Fetch { follower, index } in plan.needed {
             if self.state.raft.mut_store().begin_fetch(follower) {
                 let chunks = self.fetch_size.begin(&self.state, follower);
-                self.driver.submit(Job::Read { follower, index, chunks });
+                self.executor.submit(Job::Read { follower, index, chunks });
             }
         }
     }

@@ -1,4 +1,4 @@
-//! The two sides of a node: the [`Input`]s that it gets, and the [`Driver`] that takes its outputs.
+//! The two sides of a node: the [`Input`]s that it gets, and the [`Executor`] that takes its outputs.
 
 use std::io;
 use std::sync::mpsc::Sender;
@@ -37,9 +37,9 @@ use crate::{Failure, Refusal, StateMachine};
 /// marks such a write with a **write barrier**: *no output after the barrier takes effect before all records so far are durable.*
 /// The node goes on at once as if the records were durable, and a crash in between looks like a crash before the write.
 ///
-/// A `Member` meets this contract by blocking in the call: see [`BlockingDriver`](super::blocking_driver::BlockingDriver). A
-/// shard shares its thread, so its driver returns at once and holds the later outputs back: see `shards/barrier.rs`.
-pub(crate) trait Driver<S: StateMachine> {
+/// A `Member` meets this contract by blocking in the call: see [`BlockingExecutor`](super::blocking_executor::BlockingExecutor). A
+/// shard shares its thread, so its executor returns at once and holds the later outputs back: see `shards/worker/barrier.rs`.
+pub(crate) trait Executor<S: StateMachine> {
     // Writes to the log.
 
     /// Appends a record, and sets a write barrier.
@@ -81,7 +81,7 @@ pub(crate) trait Driver<S: StateMachine> {
         false
     }
 
-    // Capabilities that only a `Member` has. They bypass the write barrier, so only a driver that blocks may offer them.
+    // Capabilities that only a `Member` has. They bypass the write barrier, so only an executor that blocks may offer them.
 
     fn own_disk(&mut self) -> Option<&mut dyn OwnDisk> {
         None
@@ -113,7 +113,7 @@ pub(crate) trait OwnDisk {
 
 /// Everything that a node is connected to.
 pub(crate) struct Ports<S: StateMachine> {
-    pub(crate) driver: Box<dyn Driver<S>>,
+    pub(crate) executor: Box<dyn Executor<S>>,
     /// The node opens the shared reads. Their owner closes them after dropping the node, because they keep the
     /// applier's queue open.
     pub(crate) shared_reads: Arc<Mutex<SharedReads<S>>>,
@@ -147,7 +147,7 @@ pub(crate) enum Input<S: StateMachine> {
         body: Bytes,
         respond: Box<dyn FnOnce(Bytes) + Send>,
     },
-    /// The outcome of [`Driver::forward`] for the batch with this number.
+    /// The outcome of [`Executor::forward`] for the batch with this number.
     Responded {
         number: u64,
         outcome: Forwarded,
@@ -170,7 +170,7 @@ pub(crate) enum Input<S: StateMachine> {
     Place(Target),
     /// What the supervisor of a member with shards has found out. It arrives about once a tick.
     LeaderFitness(LeaderFitness),
-    /// This shard's backlog will soon be flushed to its own log.
+    /// This shard's write buffer will soon be flushed to its own log.
     FlushIsNear,
 }
 

@@ -1,8 +1,8 @@
 //! The start of a member with shards.
 //!
 //! 1. [`Opening::new`] replays the journal into the own logs.
-//! 2. The driver starts the root group like any member, and waits until this member votes there.
-//! 3. The driver starts the workers and the supervisor, and opens the state machines.
+//! 2. The executor starts the root group like any member, and waits until this member votes there.
+//! 3. The executor starts the workers and the supervisor, and opens the state machines.
 //! 4. [`StartWait`] decides when `Shards::open` returns.
 
 use std::io;

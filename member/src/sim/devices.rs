@@ -12,7 +12,7 @@ use raft::eraftpb::{Message, MessageType};
 use super::SimDir;
 use crate::Failure;
 use crate::disk::Dir as _;
-use crate::group::blocking_driver::{Network, Store};
+use crate::group::blocking_executor::{Network, Store};
 use crate::group::ports::OwnDisk;
 use crate::group::status::view::View;
 use crate::group::storage::log::Log;

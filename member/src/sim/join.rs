@@ -4,7 +4,7 @@ use raft::StateRole;
 
 use super::SimDir;
 use super::cluster::Cluster;
-use super::echoes::MeterEvent;
+use super::pings::MeterEvent;
 use super::process::Process;
 use super::world::{Event, MS, SECOND, World};
 use crate::cluster::admission::Admission;

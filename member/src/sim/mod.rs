@@ -18,7 +18,6 @@
 mod cluster;
 mod counts;
 mod devices;
-mod echoes;
 mod faults;
 mod history;
 mod join;
@@ -26,6 +25,7 @@ mod late;
 mod machine;
 mod network;
 mod operator;
+mod pings;
 mod process;
 mod shards;
 mod single;

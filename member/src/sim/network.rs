@@ -163,8 +163,8 @@ pub(super) enum Traffic {
     Shard(u16),
     /// Reports are like the requests of shards, but take the link for small messages.
     Report,
-    /// Echoes with the bulk priority wait behind the packets of shards.
-    Echo(Priority),
+    /// Pings with the bulk priority wait behind the packets of shards.
+    Ping(Priority),
 }
 
 #[derive(Clone)]
@@ -242,7 +242,7 @@ impl Packet {
             Self::Message { file: Some(file), .. } => Some(file.len()),
             Self::Message { message, .. } => message.is(MessageType::MsgApp).then(|| message.encoded_len()),
             Self::Request(request, body) => (request.traffic != Traffic::Report).then_some(body.len()),
-            Self::Response(request, _) => (request.traffic != Traffic::Echo(Priority::Urgent)).then_some(0),
+            Self::Response(request, _) => (request.traffic != Traffic::Ping(Priority::Urgent)).then_some(0),
         }
     }
 
@@ -380,15 +380,15 @@ impl<C: Cluster> World<'_, C> {
         Ok(())
     }
 
-    /// Returns when an echo or its response arrives, unless the link is down. TCP repeats it after a random loss.
-    pub(super) fn carry_echo(
+    /// Returns when a ping or its response arrives, unless the link is down. TCP repeats it after a random loss.
+    pub(super) fn carry_ping(
         &mut self,
         from: usize,
         to: usize,
         priority: Priority,
         body: &Bytes,
     ) -> Option<u64> {
-        let request = Request { number: 0, sender: 0, traffic: Traffic::Echo(priority) };
+        let request = Request { number: 0, sender: 0, traffic: Traffic::Ping(priority) };
         let packet = Packet::Response(request, Ok(body.clone()));
         let is_up = !self.is_cut(from, to) && self.are_connected(from, to) && self.are_peers(from, to);
         (is_up && !self.network.swallows(from, to, &packet, self.now))
@@ -458,7 +458,7 @@ impl<C: Cluster> World<'_, C> {
         let time = time + delay.unwrap_or(&0);
         let last = &mut self.network.last_arrivals[from][to][usize::from(traffic == Traffic::Report)];
         match packet {
-            _ if matches!(traffic, Traffic::Group | Traffic::Echo(Priority::Urgent)) => time,
+            _ if matches!(traffic, Traffic::Group | Traffic::Ping(Priority::Urgent)) => time,
             // A snapshot has its own connection.
             Packet::Message { file: Some(_), .. } => time + self.network.shard_snapshot_time,
             _ => {
@@ -551,7 +551,7 @@ impl<C: Cluster> World<'_, C> {
         match traffic {
             Traffic::Group => true,
             Traffic::Shard(shard) if is_cut(from, shard) || is_cut(to, shard) => false,
-            Traffic::Shard(_) | Traffic::Report | Traffic::Echo(_) => self.are_peers(from, to),
+            Traffic::Shard(_) | Traffic::Report | Traffic::Ping(_) => self.are_peers(from, to),
         }
     }
 

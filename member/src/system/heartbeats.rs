@@ -15,8 +15,8 @@ use raft::eraftpb::{Message, MessageType};
 use raftring::Transport;
 use raftring::raft_rs::from_raft_rs;
 
-use super::echoes::Echoes;
 use super::host::spawn;
+use super::pings::Pings;
 use crate::Failure;
 use crate::error::lock;
 use crate::group::delay;
@@ -38,12 +38,12 @@ struct LastSent {
 }
 
 impl Heartbeats {
-    pub(super) fn start(transport: Transport, tick: Duration, echoes: Echoes) -> Result<Self, Failure> {
+    pub(super) fn start(transport: Transport, tick: Duration, pings: Pings) -> Result<Self, Failure> {
         let last = Arc::<Mutex<LastSent>>::default();
         let (keep_alive, ended) = channel();
         let shared_last = Arc::clone(&last);
         spawn("raft-heartbeat", move || {
-            let now = || echoes.began.elapsed();
+            let now = || pings.began.elapsed();
             let mut ticker = delay::ticker(now(), tick);
             while ended.recv_timeout(ticker.deadline().saturating_sub(now()))
                 == Err(RecvTimeoutError::Timeout)
@@ -52,7 +52,7 @@ impl Heartbeats {
                 if !ticker.take_tick(now()) {
                     continue;
                 }
-                echoes.tick(&transport, due);
+                pings.tick(&transport, due);
                 let mut last = lock(&shared_last);
                 let due = last.tick();
                 if last.ticks > RECENT_TICKS + 1 {
@@ -155,8 +155,8 @@ mod tests {
         let long = Duration::from_secs(90);
         leader.until_active(follower.id()).wait(long).expect("a connection");
         let tick = Duration::from_millis(100);
-        let echoes = Echoes { meter: delay::DelayMeter::shared(tick), began: std::time::Instant::now() };
-        let heartbeats = Heartbeats::start(Transport::clone(&leader), tick, echoes).expect("a thread");
+        let pings = Pings { meter: delay::DelayMeter::shared(tick), began: std::time::Instant::now() };
+        let heartbeats = Heartbeats::start(Transport::clone(&leader), tick, pings).expect("a thread");
         heartbeats.note_sent(&[message(MessageType::MsgHeartbeat, 2, 5)]);
         heartbeats.note_running(false);
         assert_eq!(received.recv_timeout(long).expect("a heartbeat").commit(), 5);

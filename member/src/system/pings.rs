@@ -1,4 +1,4 @@
-//! Sends the echoes of the [delay meter](crate::group::delay), and times their responses on the transport's thread.
+//! Sends the pings of the [delay meter](crate::group::delay), and times their responses on the transport's thread.
 
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
@@ -8,26 +8,26 @@ use std::time::{Duration, Instant};
 use raftring::{Response, Transport};
 
 use crate::error::lock;
-use crate::group::delay::{ECHO_TIMEOUT, Echo, SharedMeter};
+use crate::group::delay::{PING_TIMEOUT, Ping, SharedMeter};
 
 /// The meter of a member, with the time from which its clock counts.
 #[derive(Clone)]
-pub(super) struct Echoes {
+pub(super) struct Pings {
     pub(super) meter: SharedMeter,
     pub(super) began: Instant,
 }
 
-impl Echoes {
+impl Pings {
     /// Gives the meter the tick that was due at this time.
     pub(super) fn tick(&self, transport: &Transport, due: Duration) {
-        let (request, echoes) = lock(&self.meter).tick(due, self.began.elapsed());
-        for echo @ (member, priority) in echoes {
-            match transport.request(member, priority.into(), request.clone(), ECHO_TIMEOUT) {
+        let (request, pings) = lock(&self.meter).tick(due, self.began.elapsed());
+        for ping @ (member, priority) in pings {
+            match transport.request(member, priority.into(), request.clone(), PING_TIMEOUT) {
                 Ok(response) => {
-                    Arc::new(Awaited { echoes: self.clone(), echo, response: Mutex::new(Some(response)) })
+                    Arc::new(Awaited { pings: self.clone(), ping, response: Mutex::new(Some(response)) })
                         .wake();
                 }
-                Err(error) => lock(&self.meter).end_echo(echo, Err(error), self.began.elapsed()),
+                Err(error) => lock(&self.meter).end_ping(ping, Err(error), self.began.elapsed()),
             }
         }
     }
@@ -35,8 +35,8 @@ impl Echoes {
 
 /// Polls a response on the thread that wakes it.
 struct Awaited {
-    echoes: Echoes,
-    echo: Echo,
+    pings: Pings,
+    ping: Ping,
     response: Mutex<Option<Response>>,
 }
 
@@ -47,7 +47,7 @@ impl Wake for Awaited {
         let polled = response.as_mut().map(|it| Pin::new(it).poll(&mut Context::from_waker(&waker)));
         if let Some(Poll::Ready(outcome)) = polled {
             *response = None;
-            lock(&self.echoes.meter).end_echo(self.echo, outcome, self.echoes.began.elapsed());
+            lock(&self.pings.meter).end_ping(self.ping, outcome, self.pings.began.elapsed());
         }
     }
 }

@@ -14,7 +14,7 @@ use raftring::{Cores, CoresConfig, Routes, Transport};
 
 use super::directory::Directory;
 use super::host::{random_id, spawn, wall_clock};
-use super::join::JoinDriver;
+use super::join::JoinExecutor;
 use super::memory::Budget;
 use super::network::MemberNetwork;
 use super::shared::{End, OwnedThread, ShardHooks, Shared, log_failure};
@@ -27,7 +27,7 @@ use crate::apply::saving;
 use crate::apply::work::{Caller, Work};
 use crate::cluster::open::{self, Start};
 use crate::error::{catching, lock};
-use crate::group::blocking_driver::BlockingDriver;
+use crate::group::blocking_executor::BlockingExecutor;
 use crate::group::calls::reads::Reader;
 use crate::group::calls::submitter::{SubmitTarget, Submitter};
 use crate::group::calls::waits::Wait;
@@ -86,18 +86,18 @@ impl<S: StateMachine> Running<S> {
         let state = open_state(dir.path()).map_err(|error| open::explain_unopened(&dir, &config, error))?;
         control.check()?;
         let cores = config.cores.clone().map_or_else(|| start_cores(&config), Ok)?;
-        let driver = JoinDriver { config: &config, cores: &cores, control };
+        let executor = JoinExecutor { config: &config, cores: &cores, control };
         let mut found = None;
         let mut own_state = None;
         let start = match open::read_log(&dir, &config, state.applied())? {
             Some(log) => {
                 control.report(StartProgress::Replaying { bytes: 0 });
                 let mut start = Start::resume(&dir, &config, log, state)?;
-                driver.settle_location(&mut start)?;
+                executor.settle_location(&mut start)?;
                 start
             }
             None => {
-                found = driver.find_cluster(routes.clone())?;
+                found = executor.find_cluster(routes.clone())?;
                 control.report(StartProgress::Joining("it prepares its data directory".to_owned()));
                 match &found {
                     Some(hello) => {
@@ -115,7 +115,7 @@ impl<S: StateMachine> Running<S> {
         control.check()?;
         let running = Self::start(&dir, config.clone(), &cores, start, routes, shard_hooks)?;
         let _ = control.transport.set(running.transport.clone());
-        driver.become_voter(&running.shared, &running.transport, found)?;
+        executor.become_voter(&running.shared, &running.transport, found)?;
         if own_state.zip(running.view().membership.initial_state).is_some_and(|(own, first)| own != first) {
             slog::warn!(
                 config.logger,
@@ -130,7 +130,7 @@ impl<S: StateMachine> Running<S> {
                 config.url
             );
         }
-        driver.announce(&running.shared)?;
+        executor.announce(&running.shared)?;
         Ok(running)
     }
 
@@ -389,7 +389,7 @@ impl<S: StateMachine> Shared<S> {
             apply_thread = Some(spawn("raft-state", move || apply(applier, &queue, &applier_dir, &inbox))?);
             let store = DiskStore::start(dir.clone(), writer, Arc::clone(&self.meter), &self.inbox)?;
             let ports = Ports {
-                driver: Box::new(BlockingDriver::new(network, store, work)),
+                executor: Box::new(BlockingExecutor::new(network, store, work)),
                 shared_reads: Arc::clone(&self.shared_reads),
                 progress: Arc::clone(&self.progress),
                 meter: Arc::clone(&self.meter),

@@ -13,7 +13,7 @@ use super::directory::Directory;
 use super::host::spawn;
 use crate::disk::Dir as _;
 use crate::error::{catching, lock};
-use crate::group::blocking_driver::Store;
+use crate::group::blocking_executor::Store;
 use crate::group::delay::SharedMeter;
 use crate::group::ports::{Input, OwnDisk};
 use crate::snapshot::base::MemberBase;

@@ -3,7 +3,6 @@
 pub(crate) mod batch;
 pub(crate) mod command;
 pub(crate) mod conf_change_result;
-pub(crate) mod echo;
 pub(crate) mod entry;
 pub(crate) mod health;
 pub(crate) mod hello;
@@ -11,6 +10,7 @@ pub(crate) mod history;
 pub(crate) mod ids;
 pub(crate) mod membership;
 pub(crate) mod pack;
+pub(crate) mod ping;
 pub(crate) mod relay;
 #[cfg(test)]
 mod released_0_3;

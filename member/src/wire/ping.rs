@@ -16,13 +16,13 @@ const FORMAT: u8 = 0x83;
 const RESPONSE_BYTES_MAX: usize = 256 + 24 * MEMBERS_MAX;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) struct EchoRequest {
+pub(crate) struct PingRequest {
     /// The sender is new, or has writes or a slow link, so the receiver should measure often too.
     pub(crate) is_urgent: bool,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
-pub(crate) struct EchoResponse {
+pub(crate) struct PingResponse {
     /// This number differs between the starts of the sender.
     #[prost(uint64, tag = "1")]
     pub(crate) start: u64,
@@ -64,20 +64,20 @@ pub(crate) struct Waits {
     /// For a state machine.
     #[prost(uint32, tag = "4")]
     pub(crate) applies: u32,
-    /// For the echoes of a majority, beyond their distance.
+    /// For the pings of a majority, beyond their distance.
     #[prost(uint32, tag = "5")]
-    pub(crate) echoes: u32,
+    pub(crate) pings: u32,
 }
 
 impl Waits {
     pub(crate) fn longest(self) -> Duration {
         let micros =
-            [self.pauses, self.syncs, self.turns, self.applies].into_iter().fold(self.echoes, u32::max);
+            [self.pauses, self.syncs, self.turns, self.applies].into_iter().fold(self.pings, u32::max);
         Duration::from_micros(micros.into())
     }
 }
 
-impl EchoRequest {
+impl PingRequest {
     pub(crate) const fn to_bytes(self) -> Bytes {
         Bytes::from_static(if self.is_urgent { &[FORMAT, 1] } else { &[FORMAT, 0] })
     }
@@ -91,7 +91,7 @@ impl EchoRequest {
     }
 }
 
-impl EchoResponse {
+impl PingResponse {
     pub(crate) fn high(&self) -> Duration {
         Duration::from_micros(self.high_micros.into())
     }
@@ -118,9 +118,9 @@ mod tests {
 
     #[test]
     fn the_bytes_are_pinned() {
-        assert_eq!(EchoRequest { is_urgent: true }.to_bytes(), b"\x83\x01"[..]);
-        let usual = Waits { pauses: 1, syncs: 2, turns: 3, applies: 4, echoes: 5 };
-        let response = EchoResponse {
+        assert_eq!(PingRequest { is_urgent: true }.to_bytes(), b"\x83\x01"[..]);
+        let usual = Waits { pauses: 1, syncs: 2, turns: 3, applies: 4, pings: 5 };
+        let response = PingResponse {
             start: 6,
             high_micros: 7,
             usual,
@@ -133,12 +133,12 @@ mod tests {
         let bytes = b"\x83\x08\x06\x10\x07\x1a\x0a\x08\x01\x10\x02\x18\x03\x20\x04\x28\x05\
                       \x22\x08\x08\0\0\0\0\0\0\0\x28\x09\x32\x01\x0a\x38\x01\x42\x08\x0b\0\0\0\0\0\0\0";
         assert_eq!(response.to_bytes(), bytes[..]);
-        assert_eq!(EchoResponse::of_bytes(bytes), Some(response));
+        assert_eq!(PingResponse::of_bytes(bytes), Some(response));
     }
 
     #[test]
     fn an_earlier_release_responds_with_a_text() {
-        assert_eq!(Batch::decode(EchoRequest { is_urgent: false }.to_bytes()), None);
-        assert_eq!(EchoResponse::of_bytes(unreadable_batch().as_bytes()), None);
+        assert_eq!(Batch::decode(PingRequest { is_urgent: false }.to_bytes()), None);
+        assert_eq!(PingResponse::of_bytes(unreadable_batch().as_bytes()), None);
     }
 }

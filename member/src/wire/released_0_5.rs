@@ -25,7 +25,7 @@ const A: &str = "http://a:1";
 #[test]
 fn the_fields_that_reports_have_gained() {
     assert_fields!(MemberReport {
-        is_witness: true => b"\x50\x01",
+        is_monitor: true => b"\x50\x01",
         unheard: vec![Unheard::default()] => b"\x5a\0",
         empty: vec![Orphan::default()] => b"\x62\0",
         is_disk_full: true => b"\x68\x01",

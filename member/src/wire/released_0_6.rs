@@ -6,9 +6,9 @@ use std::time::Duration;
 use raft::eraftpb::{self, MessageType};
 use raftring::raft_rs::from_raft_rs;
 
-use super::echo::{EchoRequest, EchoResponse, Waits};
 use super::health::{Delay, Impairment, NodeHealth};
 use super::history::{Change, Changes, Condition, Event, EventKind, StoredHistory};
+use super::ping::{PingRequest, PingResponse, Waits};
 use super::released_0_4::{assert_bytes, assert_fields};
 use super::report::{AnswerHash, LeaderReport, MemberReport};
 
@@ -28,17 +28,17 @@ fn the_fields_that_reports_have_gained() {
 }
 
 #[test]
-fn the_request_for_an_echo() {
+fn the_request_for_a_ping() {
     for (is_urgent, released) in [(false, b"\x83\0"), (true, b"\x83\x01")] {
-        assert_eq!(EchoRequest { is_urgent }.to_bytes(), released[..]);
-        assert_eq!(EchoRequest::of_bytes(released), Some(EchoRequest { is_urgent }));
+        assert_eq!(PingRequest { is_urgent }.to_bytes(), released[..]);
+        assert_eq!(PingRequest::of_bytes(released), Some(PingRequest { is_urgent }));
     }
 }
 
 /// The waits are always there, in field 3.
 #[test]
-fn the_response_with_an_echo() {
-    assert_fields!(EchoResponse {
+fn the_response_with_a_ping() {
+    assert_fields!(PingResponse {
         start: 7 => b"\x08\x07\x1a\0",
         high_micros: 7 => b"\x10\x07\x1a\0",
         usual: Waits { pauses: 7, ..Default::default() } => b"\x1a\x02\x08\x07",
@@ -50,12 +50,12 @@ fn the_response_with_an_echo() {
         syncs: 7 => b"\x10\x07",
         turns: 7 => b"\x18\x07",
         applies: 7 => b"\x20\x07",
-        echoes: 7 => b"\x28\x07",
+        pings: 7 => b"\x28\x07",
     });
-    let response = EchoResponse { start: 7, ..Default::default() };
+    let response = PingResponse { start: 7, ..Default::default() };
     let released = b"\x83\x08\x07\x1a\0";
     assert_eq!(response.to_bytes(), released[..]);
-    assert_eq!(EchoResponse::of_bytes(released), Some(response));
+    assert_eq!(PingResponse::of_bytes(released), Some(response));
 }
 
 #[test]

@@ -3,15 +3,15 @@
 
 use raft::eraftpb;
 
-use super::echo::EchoResponse;
 use super::health::{HeartbeatMarks, LEADER_DIFFERS};
 use super::history::{Event, EventKind};
+use super::ping::PingResponse;
 use super::released_0_4::{assert_bytes, assert_fields};
 
 /// The waits are always there, in field 3.
 #[test]
-fn the_fields_that_the_response_with_an_echo_has_gained() {
-    assert_fields!(EchoResponse {
+fn the_fields_that_the_response_with_a_ping_has_gained() {
+    assert_fields!(PingResponse {
         doubted_millis: vec![7] => b"\x1a\0\x32\x01\x07",
         is_suspect: true => b"\x1a\0\x38\x01",
         snapshot_ends: vec![0x1d] => b"\x1a\0\x42\x08\x1d\0\0\0\0\0\0\0",

@@ -52,7 +52,7 @@ pub(crate) struct MemberReport {
     pub(crate) is_drained: bool,
     /// True if the sender fills `unheard` and `empty`. A member of release 0.4.0 does not, nor one of 0.5.0 that has every shard.
     #[prost(bool, tag = "10")]
-    pub(crate) is_witness: bool,
+    pub(crate) is_monitor: bool,
     /// The members that the sender does not hear. The sender hears all other members.
     #[prost(message, repeated, tag = "11")]
     pub(crate) unheard: Vec<Unheard>,

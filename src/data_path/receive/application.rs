@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::account::LossReport;
-use super::receive::inlet::Inlet;
+use super::half::ReceiveHalf;
+use crate::data_path::send::account::LossReport;
 use crate::engine::Engine;
 use crate::id::MemberId;
 use crate::proto::connection::unreachable::Setback;
@@ -52,7 +52,7 @@ pub(crate) trait ReadsLinks: Engine {
     fn presence(&self) -> &Presence;
 
     /// The engine reads this link from now on.
-    fn post_link(&self, link: &Arc<Inlet>);
+    fn post_link(&self, link: &Arc<ReceiveHalf>);
 
     fn post_request(&self, from: MemberId, priority: Priority, body: Bytes, responder: Responder);
 

@@ -1,5 +1,5 @@
 //! Passes the messages of one peer to their destinations, on its core. What the application does not take stays in the
-//! [waiting lists](crate::proto::stream::waiting), whose header says what happens then.
+//! [waiting lists](crate::proto::backpressure::waiting), whose header says what happens then.
 //!
 //! A panic of a group loses only the messages that it was offered. Any other panic unwinds to the caller, which closes the connection.
 
@@ -11,22 +11,22 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 
 use super::Arrival;
+use crate::data_path::faults::MessagePath;
+use crate::data_path::peer::PeerShared;
+use crate::data_path::requests::take_rpc;
+use crate::data_path::sampler::Sampler;
+use crate::data_path::transport::TransportShared;
 use crate::event::RejectReason;
 use crate::id::GroupId;
 use crate::metrics::Stage;
+use crate::proto::backpressure::waiting::{Destination, Taken, WaitingLists};
 use crate::proto::codec::{Batch, Implausible, StreamKind};
 use crate::proto::frame::Frame;
-use crate::proto::stream::waiting::{Destination, Taken, WaitingLists};
 use crate::raft::{Origin, Raft};
 use crate::raftpb::{ClassCounts, Message, MessageType, Priority};
 use crate::rules::Rule;
 use crate::runtime::clock;
 use crate::runtime::core::Core;
-use crate::shared::faults::MessagePath;
-use crate::shared::peer::PeerShared;
-use crate::shared::requests::take_rpc;
-use crate::shared::sampler::Sampler;
-use crate::shared::transport::TransportShared;
 
 /// The most messages in one call of `Engine::receive`.
 const ENGINE_BATCH_MAX: usize = 64;

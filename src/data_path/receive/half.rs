@@ -1,4 +1,4 @@
-//! The receiving half of one connection. It has one home and one lock, and its [`Driver`] says which thread reads the socket.
+//! The receive half of one connection. It has one lock, and its [`Reader`] says which thread reads the socket.
 //!
 //! ```text
 //!   Core --the application is present--> Invited --its next read--> Application
@@ -6,7 +6,7 @@
 //!     '---- it is away or awaits a response, or it has met a fault, an error or another kind of frame
 //! ```
 //!
-//! Only the core keeps an inlet alive, so a closed connection leaves no descriptor and no buffer with the application.
+//! Only the core keeps a receive half alive, so a closed connection leaves no descriptor and no buffer with the application.
 
 use std::io;
 use std::mem;
@@ -18,6 +18,9 @@ use std::time::Instant;
 use bytes::Bytes;
 
 use super::{Arrival, Receiver, Recipient, Signals};
+use crate::data_path::peer::PeerShared;
+use crate::data_path::requests::take_rpc;
+use crate::data_path::transport::TransportShared;
 use crate::id::MemberId;
 use crate::net::stream_socket::receive_now;
 use crate::net::tls::Opener;
@@ -28,28 +31,26 @@ use crate::requests::{ReadLink, Responder};
 use crate::runtime::clock;
 use crate::runtime::driver::Socket;
 use crate::runtime::signal::Signal;
-use crate::shared::peer::PeerShared;
-use crate::shared::requests::take_rpc;
-use crate::shared::transport::TransportShared;
 use crate::sync::Mutex;
 
-pub(crate) struct Inlet {
+pub(crate) struct ReceiveHalf {
     transport: Arc<TransportShared>,
     pub(crate) peer: Arc<PeerShared>,
     pub(crate) kind: StreamKind,
     /// `None` if only the core reads this connection.
     pub(crate) socket: Option<Arc<Socket>>,
-    /// The application's code may run under this lock, so the core waits for it only as the driver.
+    /// The application's code may run under this lock, so the core waits for it only as the reader.
     pub(crate) state: Mutex<ReceiveState>,
     /// The process at the other end was displaced.
     is_abandoned: AtomicBool,
-    news: Mutex<News>,
-    /// Raised when there are news.
+    handoff: Mutex<Handoff>,
+    /// Raised when the handoff has changed.
     pub(crate) signal: Signal,
 }
 
+/// The thread that reads the socket.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum Driver {
+pub(crate) enum Reader {
     Core,
     /// An engine must first take the input that the core has queued, so its next read does nothing.
     Invited,
@@ -58,8 +59,8 @@ pub(crate) enum Driver {
 
 pub(crate) struct ReceiveState {
     pub(crate) receiver: Receiver,
-    pub(crate) driver: Driver,
-    /// The connection has it while the core drives.
+    pub(crate) reader: Reader,
+    /// The connection has it while the core reads.
     pub(crate) opener: Option<Box<Opener>>,
     /// The ticks since the application's last read at which the link has had unread data.
     pub(crate) unread_ticks: Option<u8>,
@@ -71,11 +72,11 @@ pub(crate) struct ReceiveState {
 
 /// What the application's thread leaves for the core.
 #[derive(Default)]
-pub(crate) struct News {
+pub(crate) struct Handoff {
     pub(crate) signals: Option<Signals>,
     /// The messages and frames that only the core delivers, with its queues and limits.
     pub(crate) for_core: Option<(Arrival, Batch)>,
-    /// The core is the driver again. `Err(None)` stands for a panic of the application.
+    /// The core is the reader again. `Err(None)` stands for a panic of the application.
     pub(crate) end: Option<Result<(), Option<ReadError>>>,
 }
 
@@ -94,11 +95,11 @@ pub(crate) enum Progress {
     /// The read has emptied the socket.
     Drained,
     More,
-    /// The application is not the driver.
+    /// The application is not the reader.
     Refused,
 }
 
-impl Inlet {
+impl ReceiveHalf {
     pub(crate) fn new(receiver: Receiver, socket: Option<Socket>) -> Arc<Self> {
         Arc::new(Self {
             transport: Arc::clone(&receiver.transport),
@@ -107,7 +108,7 @@ impl Inlet {
             socket: socket.map(Arc::new),
             state: Mutex::new(ReceiveState {
                 receiver,
-                driver: Driver::Core,
+                reader: Reader::Core,
                 opener: None,
                 unread_ticks: None,
                 has_more: false,
@@ -115,13 +116,13 @@ impl Inlet {
                 batch: Batch::default(),
             }),
             is_abandoned: AtomicBool::new(false),
-            news: Mutex::default(),
+            handoff: Mutex::default(),
             signal: Signal::new(),
         })
     }
 
-    pub(crate) fn take_news(&self) -> News {
-        mem::take(&mut self.news.lock())
+    pub(crate) fn take_handoff(&self) -> Handoff {
+        mem::take(&mut self.handoff.lock())
     }
 
     /// No read that begins after this call delivers a message.
@@ -143,8 +144,8 @@ impl Inlet {
 
     pub(crate) fn invite(&self, opener: Option<Box<Opener>>) {
         let mut state = self.state.lock();
-        debug_assert_eq!(state.driver, Driver::Core, "only the driver invites");
-        state.driver = Driver::Invited;
+        debug_assert_eq!(state.reader, Reader::Core, "only the reader invites");
+        state.reader = Reader::Invited;
         state.opener = opener;
         state.unread_ticks = None;
         state.has_more = true;
@@ -153,8 +154,8 @@ impl Inlet {
 
     #[cold]
     pub(crate) fn leave_to_core(&self, state: &mut ReceiveState, result: Result<(), Option<ReadError>>) {
-        if mem::replace(&mut state.driver, Driver::Core) != Driver::Core {
-            self.news.lock().end = Some(result);
+        if mem::replace(&mut state.reader, Reader::Core) != Reader::Core {
+            self.handoff.lock().end = Some(result);
             self.signal.raise();
         }
     }
@@ -163,11 +164,11 @@ impl Inlet {
     #[inline]
     pub(crate) fn read(&self, now: Instant, application: &mut impl TakesInput) -> Progress {
         let state = &mut *self.state.lock();
-        match state.driver {
-            Driver::Application => {}
-            Driver::Core => return Progress::Refused,
-            Driver::Invited => {
-                state.driver = Driver::Application;
+        match state.reader {
+            Reader::Application => {}
+            Reader::Core => return Progress::Refused,
+            Reader::Invited => {
+                state.reader = Reader::Application;
                 return Progress::More;
             }
         }
@@ -208,9 +209,9 @@ impl Inlet {
             is_drained = count < room.len() && state.opener.is_none();
             decoder.commit(now, count)?;
         }
-        let mut taker = Taker { inlet: self, application, needs_core: false };
-        state.is_decoded = state.receiver.decode(now, &mut state.batch, &mut taker)? == Step::Done;
-        Ok(match taker.needs_core {
+        let mut delivery = DirectDelivery { half: self, application, needs_core: false };
+        state.is_decoded = state.receiver.decode(now, &mut state.batch, &mut delivery)? == Step::Done;
+        Ok(match delivery.needs_core {
             true => Progress::Refused,
             false if is_drained && state.is_decoded => Progress::Drained,
             false => Progress::More,
@@ -218,14 +219,14 @@ impl Inlet {
     }
 }
 
-/// The recipient on a thread of the application.
-struct Taker<'a, A> {
-    inlet: &'a Inlet,
+/// Delivers on a thread of the application, and hands off to the core what that thread does not take.
+struct DirectDelivery<'a, A> {
+    half: &'a ReceiveHalf,
     application: &'a mut A,
     needs_core: bool,
 }
 
-impl<A: TakesInput> Taker<'_, A> {
+impl<A: TakesInput> DirectDelivery<'_, A> {
     /// Takes the body of a frame that is meant for the thread. Returns false for any other.
     #[inline(never)]
     fn take(&mut self, frame: &mut Frame, messages: &mut Vec<Bytes>) -> bool {
@@ -236,7 +237,7 @@ impl<A: TakesInput> Taker<'_, A> {
             }
             Frame::Rpc(rpc) => {
                 let rpc = Rpc { body: mem::take(&mut rpc.body), ..*rpc };
-                take_rpc(&self.inlet.transport, &self.inlet.peer, rpc, |body, responder| {
+                take_rpc(&self.half.transport, &self.half.peer, rpc, |body, responder| {
                     self.application.take_request(body, responder);
                 });
             }
@@ -246,19 +247,19 @@ impl<A: TakesInput> Taker<'_, A> {
     }
 }
 
-impl<A: TakesInput> Recipient for Taker<'_, A> {
+impl<A: TakesInput> Recipient for DirectDelivery<'_, A> {
     #[cold]
     fn take_signals(&mut self, signals: Signals) {
-        let mut news = self.inlet.news.lock();
-        let echo = signals.echo.or_else(|| news.signals?.echo);
-        news.signals = Some(Signals { echo, ..signals });
-        drop(news);
-        self.inlet.signal.raise();
+        let mut handoff = self.half.handoff.lock();
+        let echo = signals.echo.or_else(|| handoff.signals?.echo);
+        handoff.signals = Some(Signals { echo, ..signals });
+        drop(handoff);
+        self.half.signal.raise();
     }
 
     #[inline(always)]
     fn deliver(&mut self, arrival: Arrival, batch: &mut Batch) -> bool {
-        if !self.inlet.needs_core() {
+        if !self.half.needs_core() {
             self.application.take_bytes(&mut batch.bytes);
             if !batch.frames.is_empty() {
                 batch.frames.retain_mut(|frame| !self.take(frame, &mut batch.bytes));
@@ -266,7 +267,7 @@ impl<A: TakesInput> Recipient for Taker<'_, A> {
         }
         self.needs_core = batch.count() > 0;
         if self.needs_core {
-            self.inlet.news.lock().for_core = Some((arrival, mem::take(batch)));
+            self.half.handoff.lock().for_core = Some((arrival, mem::take(batch)));
         }
         !self.needs_core
     }
@@ -275,7 +276,7 @@ impl<A: TakesInput> Recipient for Taker<'_, A> {
 /// What a [`LinkReader`](crate::LinkReader) has of its link.
 pub(crate) struct RuntimeLink {
     /// It is cleared at the first error, so that a later reader is the only one.
-    pub(crate) inlet: Weak<Inlet>,
+    pub(crate) half: Weak<ReceiveHalf>,
     pub(crate) socket: Arc<Socket>,
     pub(crate) peer: MemberId,
 }
@@ -287,7 +288,7 @@ impl TakesInput for &mut dyn FnMut(Bytes, Responder) {
 }
 
 /// Closes a link whose read unwinds.
-struct EndOnPanic<'a>(&'a Inlet);
+struct EndOnPanic<'a>(&'a ReceiveHalf);
 
 impl Drop for EndOnPanic<'_> {
     fn drop(&mut self) {
@@ -301,12 +302,12 @@ impl ReadLink for RuntimeLink {
     }
 
     fn read(&mut self, mut serve: &mut dyn FnMut(Bytes, Responder)) -> io::Result<bool> {
-        let inlet = self.inlet.upgrade().ok_or(io::ErrorKind::NotConnected)?;
-        let guard = EndOnPanic(&inlet);
-        let progress = inlet.read(clock::now(), &mut serve);
+        let half = self.half.upgrade().ok_or(io::ErrorKind::NotConnected)?;
+        let guard = EndOnPanic(&half);
+        let progress = half.read(clock::now(), &mut serve);
         mem::forget(guard);
         if progress == Progress::Refused {
-            self.inlet = Weak::new();
+            self.half = Weak::new();
             return Err(io::Error::other("the link has closed, or a core reads it"));
         }
         Ok(progress == Progress::More)
@@ -321,8 +322,8 @@ impl AsFd for RuntimeLink {
 
 impl Drop for RuntimeLink {
     fn drop(&mut self) {
-        if let Some(inlet) = self.inlet.upgrade() {
-            inlet.leave_to_core(&mut inlet.state.lock(), Ok(()));
+        if let Some(half) = self.half.upgrade() {
+            half.leave_to_core(&mut half.state.lock(), Ok(()));
         }
     }
 }

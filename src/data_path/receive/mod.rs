@@ -1,13 +1,22 @@
-//! The one way of a received message, on whichever thread reads its connection.
+//! Receiving: the one way of a message, on whichever thread reads its connection.
 //!
 //! ```text
 //!   socket --> Receiver: decode, count, screen --> Recipient
 //!                                                    |-- on the core: Delivery --> faults --> the application, or a waiting list
-//!                                                    '-- on the application's thread: inlet.rs
+//!                                                    '-- on the application's thread: DirectDelivery
 //! ```
+//!
+//! | step | rule | its file |
+//! |---|---|---|
+//! | 1 | One thread at a time reads a connection: its core, or an engine that reads its links. | `half.rs` |
+//! | 2 | All complete frames are decoded and counted. Messages that could make Raft panic are rejected. | this one |
+//! | 3 | An engine's thread takes bytes and requests itself, and hands off all else to the core. | `half.rs` |
+//! | 4 | The core applies injected faults, and calls the destination: Raft, a group, an engine or the handler of requests. | `delivery.rs` |
+//! | 5 | What the destination does not take stays in its waiting list. | [backpressure](crate::proto::backpressure) |
 
+pub(crate) mod application;
 mod delivery;
-pub(crate) mod inlet;
+pub(crate) mod half;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -18,16 +27,16 @@ use super::transport::TransportShared;
 use crate::event::RejectReason;
 use crate::id::MemberId;
 use crate::metrics::Stage;
+use crate::proto::backpressure::credit::GRANT_MIN;
 use crate::proto::codec::{Batch, Implausible, StreamKind, message_size, screen};
 use crate::proto::http::body::BodyDecoder;
-use crate::proto::link::credit::GRANT_MIN;
 use crate::proto::stream::{ReadError, Received, Step, StreamReader, StreamReaderConfig};
 use crate::raftpb::{ClassCounts, Message, MessageType};
 use crate::runtime::clock;
 
 /// Takes what a [`Receiver`] has decoded.
 pub(crate) trait Recipient {
-    /// This is called only if the signals have news.
+    /// This is called only if a signal has changed.
     fn take_signals(&mut self, signals: Signals);
 
     /// Takes the messages and the frames of one step. Returns false if no further step may follow now.
@@ -45,7 +54,7 @@ pub(crate) struct Signals {
     pub(crate) is_discarding: bool,
     /// The limit that it has granted last.
     pub(crate) credit: u64,
-    /// The [cost](crate::proto::link::credit) of all of its urgent messages.
+    /// The [cost](crate::proto::backpressure::credit) of all of its urgent messages.
     pub(crate) cost: u64,
 }
 
@@ -69,7 +78,7 @@ pub(crate) struct Receiver {
     pub(crate) decoder: StreamReader,
     counts: Counts,
     /// The last signals that a recipient has got.
-    told: Signals,
+    reported: Signals,
 }
 
 /// The counts that are not in the metrics yet, which all threads share.
@@ -114,7 +123,7 @@ impl Receiver {
             is_link,
             decoder,
             counts: Counts::default(),
-            told: Signals::default(),
+            reported: Signals::default(),
         }
     }
 
@@ -160,24 +169,24 @@ impl Receiver {
     /// A cost matters only when it allows a new grant.
     #[inline]
     fn has_signals(&self) -> bool {
-        self.decoder.link_heartbeats() != self.told.heartbeats
+        self.decoder.link_heartbeats() != self.reported.heartbeats
             || self.decoder.link().is_some_and(|link| {
                 let allows_grant =
-                    self.kind == StreamKind::Message && link.cost >= self.told.cost + GRANT_MIN;
-                link.echo.is_some() || link.credit != self.told.credit || allows_grant
+                    self.kind == StreamKind::Message && link.cost >= self.reported.cost + GRANT_MIN;
+                link.echo.is_some() || link.credit != self.reported.credit || allows_grant
             })
     }
 
     #[cold]
     fn take_signals(&mut self) -> Signals {
-        self.told.heartbeats = self.decoder.link_heartbeats();
-        self.told.echo = self.decoder.take_echo();
+        self.reported.heartbeats = self.decoder.link_heartbeats();
+        self.reported.echo = self.decoder.take_echo();
         if let Some(link) = self.decoder.link() {
-            self.told.is_discarding = link.is_peer_discarding;
-            self.told.credit = link.credit;
-            self.told.cost = link.cost;
+            self.reported.is_discarding = link.is_peer_discarding;
+            self.reported.credit = link.credit;
+            self.reported.cost = link.cost;
         }
-        self.told
+        self.reported
     }
 
     /// Counts the batch, and rejects the Raft messages that the application must not get. An engine takes none.
@@ -229,7 +238,7 @@ impl Receiver {
         self.transport.report_rejected(self.peer.id, &self.peer.metrics, counts, reason);
     }
 
-    /// Counts what a step has decoded, and returns when that was. A single message is not worth a look at the clock.
+    /// Counts what a step has decoded, and returns when that was. A single message is not worth reading the clock.
     #[inline]
     fn count(&mut self, read_at: Instant, messages: usize, received: Received) -> Instant {
         if received.link_heartbeat_bytes > 0 {

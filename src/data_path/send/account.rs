@@ -23,7 +23,7 @@ struct Counts {
     reported: u64,
     /// The reports that the application has taken cover so many.
     known: u64,
-    /// The peer was removed, or the transport was stopped. The application need not look at later reports.
+    /// The peer was removed, or the transport was stopped. The application need not take later reports.
     is_final: bool,
 }
 

@@ -3,9 +3,9 @@
 //! The sender refuses each message that a receiver would discard for its type, form or size, because only the sender's application
 //! can correct that.
 
-use super::peer::{PeerShared, Role};
-use super::requests::{HEAD_OVERHEAD_MAX, fits};
 use crate::config::Config;
+use crate::data_path::peer::{PeerShared, Role};
+use crate::data_path::requests::{HEAD_OVERHEAD_MAX, fits};
 use crate::event::DropReason;
 use crate::id::MemberId;
 use crate::proto::codec::{FrameLimits, Implausible, StreamKind, fits_decoder, screen};

@@ -9,9 +9,9 @@ use smallvec::SmallVec;
 use super::by_peer::{GROUPED_MAX, for_each_run};
 use super::run::Slot;
 use super::{SendCall, Sent};
+use crate::data_path::send::stream::RUN_MESSAGES_MAX;
+use crate::data_path::spare::with_spare;
 use crate::raftpb::Message;
-use crate::shared::spare::with_spare;
-use crate::shared::stream::RUN_MESSAGES_MAX;
 
 thread_local! {
     /// Holds the owned messages of an interleaved batch during a call. It keeps room for at most [`GROUPED_MAX`] messages.

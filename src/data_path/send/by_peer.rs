@@ -7,8 +7,8 @@ use std::mem;
 use rustc_hash::FxHashMap;
 use smallvec::SmallVec;
 
+use crate::data_path::spare::with_spare;
 use crate::raftpb::Message;
-use crate::shared::spare::with_spare;
 
 /// So many messages are grouped at once: 16 proposals to a thousand followers.
 pub(super) const GROUPED_MAX: usize = 16_384;

@@ -27,9 +27,9 @@ pub(crate) struct Unreported {
     is_core_notified: bool,
 }
 
-/// Who learns of a drop, besides the observer.
+/// To whom a drop is reported, besides the observer.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum Told {
+pub(crate) enum ReportTo {
     Raft,
     /// The group learns that a message to this replica is lost.
     Group(GroupId, MemberId),
@@ -40,19 +40,20 @@ pub(crate) enum Told {
 impl Drops {
     /// Counts a message that a sender dropped. True if the core has to be notified, which
     /// then reports all drops to the application at once.
-    pub(crate) fn count(&self, reason: DropReason, class: MessageClass, told: Told) -> bool {
+    pub(crate) fn count(&self, reason: DropReason, class: MessageClass, report_to: ReportTo) -> bool {
         let mut unreported = self.unreported.lock();
-        if let Told::Group(group, replica) = told
+        if let ReportTo::Group(group, replica) = report_to
             && reason.is_loss()
         {
             unreported.replicas.insert((group, replica));
         }
-        let counts = if told == Told::Raft { &mut unreported.own } else { &mut unreported.of_others };
+        let counts =
+            if report_to == ReportTo::Raft { &mut unreported.own } else { &mut unreported.of_others };
         match counts.iter_mut().find(|(_, other)| *other == reason) {
             Some((counts, _)) => counts.add(class, 1),
             None => counts.push((ClassCounts::of(class, 1), reason)),
         }
-        told != Told::Caller && !std::mem::replace(&mut unreported.is_core_notified, true)
+        report_to != ReportTo::Caller && !std::mem::replace(&mut unreported.is_core_notified, true)
     }
 
     pub(crate) fn take(&self) -> Unreported {
@@ -87,15 +88,19 @@ mod tests {
     fn each_drop_is_taken_once_and_many_notify_the_core_once() {
         let drops = Drops::default();
         let replica = (GroupId(7), MemberId(3));
-        assert!(drops.count(DropReason::PostFailed, MessageClass::Vote, Told::Raft));
-        assert!(!drops.count(DropReason::PostFailed, MessageClass::Append, Told::Raft));
-        assert!(!drops.count(DropReason::TooLarge, MessageClass::Append, Told::Raft));
+        assert!(drops.count(DropReason::PostFailed, MessageClass::Vote, ReportTo::Raft));
+        assert!(!drops.count(DropReason::PostFailed, MessageClass::Append, ReportTo::Raft));
+        assert!(!drops.count(DropReason::TooLarge, MessageClass::Append, ReportTo::Raft));
         assert!(!drops.count(
             DropReason::Superseded,
             MessageClass::Heartbeat,
-            Told::Group(GroupId(8), MemberId(3))
+            ReportTo::Group(GroupId(8), MemberId(3))
         ));
-        assert!(!drops.count(DropReason::TooLarge, MessageClass::Append, Told::Group(replica.0, replica.1)));
+        assert!(!drops.count(
+            DropReason::TooLarge,
+            MessageClass::Append,
+            ReportTo::Group(replica.0, replica.1)
+        ));
         let taken = drops.take();
         let mut post_failed = ClassCounts::of(MessageClass::Vote, 1);
         post_failed.add(MessageClass::Append, 1);
@@ -104,8 +109,8 @@ mod tests {
         assert_eq!(taken.of_others.len(), 2);
         assert_eq!(Vec::from_iter(taken.replicas), [replica], "the other has lost nothing");
         assert!(drops.take().own.is_empty());
-        assert!(!drops.count(DropReason::NoStream, MessageClass::Other, Told::Caller));
-        assert!(drops.count(DropReason::PostFailed, MessageClass::Vote, Told::Raft), "and again");
+        assert!(!drops.count(DropReason::NoStream, MessageClass::Other, ReportTo::Caller));
+        assert!(drops.count(DropReason::PostFailed, MessageClass::Vote, ReportTo::Raft), "and again");
     }
 
     #[test]

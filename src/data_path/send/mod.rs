@@ -1,13 +1,30 @@
-//! The one way of a message that is sent, on any thread. Each core is woken at the end of a call, and once before in a wide fan-out.
+//! Sending: the one way of a message, on any thread. It never blocks, and runs none of the application's callbacks.
 //!
 //! ```text
 //!   batch --> runs, one for each peer --> admission --> faults --> the stream's encoder or queue, or the pipeline
 //!                                                                  '--> at the end of the run: the write policy
 //! ```
+//!
+//! | step | rule | its file |
+//! |---|---|---|
+//! | 1 | A batch is grouped into one run for each peer, and keeps its order within the run. | `batches.rs`, `by_peer.rs`, `run.rs` |
+//! | 2 | A message that its receiver would discard is refused. Any other gets a stream, or the pipeline. | `admission.rs` |
+//! | 3 | If the stream's encoder is free, the caller encodes. Otherwise it queues the message for the core. | `stream/` |
+//! | 4 | A full queue drops the new message, and less important classes may fill only a share of it. | `drop_policy.rs` |
+//! | 5 | A drop is counted at once, and the peer's core reports it later. | `drops.rs` |
+//! | 6 | The caller writes at the end of the run, or leaves that to the core. | `proto/stream/policy.rs` |
+//! | 7 | An accepted message is in doubt until its peer confirms it, or its loss is reported. | `account.rs` |
+//!
+//! Each core is woken at the end of a call, and once before in a wide fan-out.
 
+pub(crate) mod account;
+mod admission;
 mod batches;
 mod by_peer;
+pub(crate) mod drop_policy;
+pub(crate) mod drops;
 mod run;
+pub(crate) mod stream;
 
 use std::borrow::{Borrow, Cow};
 use std::mem;
@@ -15,7 +32,14 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use self::admission::{Queue, check_form, queue};
+use self::drops::ReportTo;
 use self::run::{InRun, Run};
+use self::stream::{Outgoing, Remaining, SendGuard};
+use crate::data_path::faults::MessagePath;
+use crate::data_path::peer::PeerShared;
+use crate::data_path::peer_table::Published;
+use crate::data_path::transport::TransportShared;
 use crate::event::{DropReason, Event};
 use crate::id::MemberId;
 use crate::proto::codec::StreamKind;
@@ -25,13 +49,6 @@ use crate::raftpb::{ClassCounts, Message, MessageClass, MessageType};
 use crate::runtime::clock;
 use crate::runtime::core::Core;
 use crate::runtime::message::Dirty;
-use crate::shared::admission::{Queue, check_form, queue};
-use crate::shared::drops::Told;
-use crate::shared::faults::MessagePath;
-use crate::shared::peer::PeerShared;
-use crate::shared::peer_table::Published;
-use crate::shared::stream::{Outgoing, Remaining, SendGuard};
-use crate::shared::transport::TransportShared;
 
 /// The result of sending a batch.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
@@ -344,7 +361,7 @@ impl<'a> SendCall<'a> {
     fn leave_to_core(&mut self, peer: &Arc<PeerShared>, kind: StreamKind) {
         let slot = peer.slot.load(Ordering::Acquire);
         match self.core_of(peer) {
-            // The size is looked at when the stream is next in the round.
+            // The size is checked when the stream is next in the round.
             Some(core) => match Way::of(0, !self.is_fan_out) {
                 Way::InRound => core.schedule_write(slot, kind),
                 Way::ByRing => core.wake_service(slot, kind),
@@ -411,7 +428,7 @@ impl<'a> SendCall<'a> {
 
     /// Counts a drop, which the peer's core reports later: raft's callbacks never run inside `send`.
     fn count_drop(&mut self, to: &PeerShared, reason: DropReason, dropped: Dropped) {
-        if to.drops.count(reason, dropped.class, dropped.told) {
+        if to.drops.count(reason, dropped.class, dropped.report_to) {
             to.post_dirty(Dirty::Drops);
             self.wake_later(to);
         }
@@ -434,18 +451,18 @@ impl Drop for SendCall<'_> {
 #[derive(Clone, Copy)]
 struct Dropped {
     class: MessageClass,
-    told: Told,
+    report_to: ReportTo,
 }
 
 impl Dropped {
     #[inline(always)]
     fn of(frame: FrameRef<'_>) -> Self {
-        let told = match frame {
-            FrameRef::Raft(_) | FrameRef::Rpc(_) => Told::Raft,
-            FrameRef::Group(group, message) => Told::Group(group, MemberId(message.to())),
-            FrameRef::Bytes(..) => Told::Caller,
+        let report_to = match frame {
+            FrameRef::Raft(_) | FrameRef::Rpc(_) => ReportTo::Raft,
+            FrameRef::Group(group, message) => ReportTo::Group(group, MemberId(message.to())),
+            FrameRef::Bytes(..) => ReportTo::Caller,
         };
-        Self { class: frame.class(), told }
+        Self { class: frame.class(), report_to }
     }
 }
 

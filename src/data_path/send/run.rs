@@ -4,10 +4,10 @@ use std::borrow::Borrow;
 
 use bytes::Bytes;
 
+use crate::data_path::send::stream::Outgoing;
 use crate::proto::codec::StreamKind;
 use crate::proto::frame::{Frame, FrameRef};
 use crate::raftpb::Message;
-use crate::shared::stream::Outgoing;
 
 /// Raft messages that are sent together.
 pub(crate) trait Run {

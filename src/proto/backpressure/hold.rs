@@ -1,4 +1,4 @@
-//! Backpressure: what a stream reader does while the application does not accept received messages.
+//! Decides whether a stream is read while the application does not accept received messages.
 //!
 //! ```text
 //!            messages left over           for too long

@@ -2,14 +2,14 @@
 //!
 //! | destination | while its list has messages | the list is offered again | at its limit |
 //! |---|---|---|---|
-//! | Raft, on the `msgapp` stream | the stream is not read, for [3 s](super::HOLD_MAX) at most | after 1 ms, then less often | drops the least important |
+//! | Raft, on the `msgapp` stream | the stream is not read, for [3 s](super::hold::HOLD_MAX) at most | after 1 ms, then less often | drops the least important |
 //! | Raft, on the `message` stream; proposals | the stream is read, because it has the heartbeats | with each new message, and every 100 ms | drops the least important |
 //! | a group | the stream is read, so that no group delays another | after 1 ms, then less often | drops the least important. A group gets half of the room that the other groups leave |
 //! | an engine's bulk messages, on `msgapp` | the stream is not read, for any time | after 1 ms, then less often | none: the list has only what one read has brought |
 //! | an engine's urgent messages, on `message` | the stream is read, and the sender gets no more [credit]. Without credits, as above | after 1 ms, then less often, and with each new message | none: the credit limits the list |
 //!
 //! The limit is 4,096 messages or 64 MiB (`arrivals.rs`). `peer/offers.rs` makes the offers, at least every 50 ms. With `Inputs` the
-//! destination is the engine's input queue (`inputs/mail.rs`), which takes messages until it is full.
+//! destination is the engine's input queue (`inputs/queue.rs`), which takes messages until it is full.
 //!
 //! A restart of the peer is a barrier in both lists of an engine. No message after it is offered while one before it waits.
 
@@ -19,9 +19,9 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 
 use super::arrivals::{Arrivals, Backlog, Waits};
-use super::backpressure::{Backpressure, Decision, Retry};
+use super::credit;
+use super::hold::{Backpressure, Decision, Retry};
 use crate::id::{GroupId, MemberId};
-use crate::proto::link::credit;
 use crate::proto::stream_kind::StreamKind;
 use crate::raftpb::{ClassCounts, Message, Priority};
 use crate::rules::Rule;

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use crate::proto::link::credit::Grants;
+use crate::proto::backpressure::credit::Grants;
 
 #[derive(Debug, Default)]
 pub(crate) struct Session {

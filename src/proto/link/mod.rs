@@ -6,8 +6,6 @@
 //!   chooses one connection                   uses the one that was chosen
 //! ```
 
-#[cfg_attr(not(feature = "io"), allow(dead_code, reason = "only the transport grants credits"))]
-pub(crate) mod credit;
 mod fallback;
 #[cfg(feature = "io")]
 pub(crate) mod processes;

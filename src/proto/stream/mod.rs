@@ -7,9 +7,6 @@
 //!   (not picked)                  push / tick -> chain -> written
 //! ```
 
-#[doc(hidden)]
-pub mod arrivals;
-mod backpressure;
 mod echo;
 mod format;
 mod inbox;
@@ -20,11 +17,11 @@ mod released;
 #[cfg(feature = "io")]
 pub(crate) mod round_robin;
 pub(crate) mod sharing;
-#[cfg(feature = "io")]
-pub(crate) mod waiting;
 mod writer;
 
-pub use backpressure::{
+#[doc(hidden)]
+pub use super::backpressure::arrivals;
+pub use super::backpressure::hold::{
     Backpressure, CATCH_UP_BYTES, Decision, HOLD_MAX, OFFER_INTERVAL_MAX, OFFER_INTERVAL_MIN,
 };
 pub use echo::{CONNECTION_OPTION, Echo, Echoes, TooManyEchoes};

@@ -107,7 +107,7 @@ impl Cluster {
         })
     }
 
-    /// Repeats the command while the root group or the witnesses are not ready.
+    /// Repeats the command while the root group or the monitors are not ready.
     fn recover(&self, arguments: &str) -> serde_json::Value {
         wait_for("a recovery", || {
             let run = self.site.run(&format!("recover-shard 0 --yes --json {arguments}"));
@@ -137,7 +137,7 @@ fn a_shard_that_serves_behind_a_broken_link_is_refused_at_every_member() {
     cluster.cut(&others, majority);
     cluster.append(majority[0], "one;");
     cluster.await_refusal(outdated, |it| matches!(it, Refusal::MaybeCutOff(urls) if urls.len() == 2));
-    wait_for("the command is the witness", || {
+    wait_for("the command is the monitor", || {
         let refusal = site.expect(3, "recover-shard 0 --yes");
         refusal.contains(&format!("raftring-ctl reaches {}", silent[0])).then_some(())
     });

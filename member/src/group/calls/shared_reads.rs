@@ -22,7 +22,7 @@ pub(crate) struct SharedReads<S: StateMachine> {
     pub(crate) reads: Reads<S>,
     rounds: ReadRounds,
     timeout: Duration,
-    /// The applier's queue, if the node's [driver](crate::group::ports::Driver::direct_queue) lets reads go there directly.
+    /// The applier's queue, if the node's [executor](crate::group::ports::Executor::direct_queue) lets reads go there directly.
     direct_queue: Option<Sender<Vec<Work<S>>>>,
     /// The entries up to this index are in the applier's queue.
     queued: u64,
@@ -35,7 +35,7 @@ pub(crate) struct SharedReads<S: StateMachine> {
 
 /// Confirmed calls whose entries are in the applier's queue, and which the raft thread must take further.
 pub(crate) struct Released<S: StateMachine> {
-    /// The reads that must pass the node's driver, because there is no direct queue.
+    /// The reads that must pass the node's executor, because there is no direct queue.
     pub(crate) reads: Vec<Work<S>>,
     pub(crate) backups: Vec<Reply<Backup>>,
 }

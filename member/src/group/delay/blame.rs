@@ -4,7 +4,7 @@
 //! than the others. So the comparison is with its high delay, which needs fewer samples.
 
 use super::comparison::{is_worth_naming, median};
-use crate::wire::echo::{EchoResponse, Waits};
+use crate::wire::ping::{PingResponse, Waits};
 
 /// A wait that exceeds the others' by this is a cause, even if it has made a later wait far longer, as a pause does with a queue.
 const CAUSE_MICROS: u32 = 200_000;
@@ -25,13 +25,13 @@ const fn in_order_of_cause(waits: Waits) -> [(Part, u32); 5] {
         (Part::Disk, waits.syncs),
         (Part::Cpu, waits.turns),
         (Part::StateMachine, waits.applies),
-        (Part::Network, waits.echoes),
+        (Part::Network, waits.pings),
     ]
 }
 
 /// `members` has the id and the last response of each member, including this one.
 pub(super) fn slow_members(
-    members: &[(u64, &EchoResponse)],
+    members: &[(u64, &PingResponse)],
     is_too_new: impl Fn(u64, u64) -> bool,
 ) -> Vec<(u64, Part)> {
     let mut slow = Vec::new();
@@ -62,10 +62,10 @@ fn late_part(own: Waits, others: impl Iterator<Item = Waits> + Clone) -> Part {
 mod tests {
     use super::*;
 
-    const USUAL: Waits = Waits { pauses: 0, syncs: 30_000, turns: 0, applies: 0, echoes: 0 };
+    const USUAL: Waits = Waits { pauses: 0, syncs: 30_000, turns: 0, applies: 0, pings: 0 };
 
-    fn response(usual: Waits, high_micros: u32) -> EchoResponse {
-        EchoResponse { usual, high_micros, ..EchoResponse::default() }
+    fn response(usual: Waits, high_micros: u32) -> PingResponse {
+        PingResponse { usual, high_micros, ..PingResponse::default() }
     }
 
     fn blame(first: Waits) -> Vec<(u64, Part)> {
@@ -77,9 +77,9 @@ mod tests {
     fn the_first_cause_beyond_the_waits_of_the_others_is_named() {
         let long = 400_000;
         for (waits, part) in [
-            (Waits { echoes: 90_000, syncs: 50_000, ..USUAL }, Part::Network),
+            (Waits { pings: 90_000, syncs: 50_000, ..USUAL }, Part::Network),
             (Waits { syncs: long, turns: long * 3 / 2, applies: long, ..USUAL }, Part::Disk),
-            (Waits { pauses: long, syncs: long, turns: long, applies: long, echoes: long }, Part::Cpu),
+            (Waits { pauses: long, syncs: long, turns: long, applies: long, pings: long }, Part::Cpu),
             (Waits { pauses: long, applies: 10 * long, ..USUAL }, Part::Cpu),
             (Waits { applies: long, ..USUAL }, Part::StateMachine),
         ] {

@@ -1,8 +1,8 @@
-//! Measures the link to one other member with echoes.
+//! Measures the link to one other member with pings.
 //!
 //! The shortest round trip of a link is its *distance*, which is no fault. Only the excess over that counts as a wait.
 //!
-//! An echo takes the bulk stream, and so waits behind the appends as a call does. While that is far slower than the others, a second echo takes the urgent
+//! A ping takes the bulk stream, and so waits behind the appends as a call does. While that is far slower than the others, a second ping takes the urgent
 //! stream. That one waits only for the network, so it tells a bad link from a busy one.
 
 use std::mem;
@@ -14,12 +14,12 @@ use raftring::{Priority, RequestError};
 use super::comparison::{MARGIN, is_far_longer};
 use super::recent_waits::{RecentWaits, Slots, WAIT_MAX, WINDOW_SLOTS};
 use crate::rules::Rule;
-use crate::wire::echo::EchoResponse;
+use crate::wire::ping::PingResponse;
 
-/// An echo is sent again after this time, and the last response of its member no longer counts.
-pub(crate) const ECHO_TIMEOUT: Duration = Duration::from_secs(5);
+/// A ping is sent again after this time, and the last response of its member no longer counts.
+pub(crate) const PING_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A new link gets an echo at each tick until it has answered this many, so that one slow round trip is not taken for its distance.
+/// A new link gets a ping at each tick until it has answered this many, so that one slow round trip is not taken for its distance.
 const FIRST_ANSWERS: u32 = 5;
 
 /// A link has a steady fault after this many [slow answers](Link::slow_answers).
@@ -40,7 +40,7 @@ pub(super) struct Link {
     pub(super) bulk: Stream,
     pub(super) urgent: Stream,
     /// The last response. Release 0.5.0 sends a refusal instead.
-    pub(super) response: Option<EchoResponse>,
+    pub(super) response: Option<PingResponse>,
     pub(super) answered_at: Duration,
     /// This is `None` until the present process of the other member has answered.
     pub(super) distance: Option<Duration>,
@@ -57,9 +57,9 @@ pub(super) struct Link {
 
 #[derive(Default)]
 pub(super) struct Stream {
-    /// When the echo that is in flight was sent.
+    /// When the ping that is in flight was sent.
     sent_at: Option<Duration>,
-    /// When the first echo since the last answer was sent.
+    /// When the first ping since the last answer was sent.
     awaited_since: Option<Duration>,
     pub(super) waits: RecentWaits,
 }
@@ -69,8 +69,8 @@ impl Stream {
         self.awaited_since.map_or(Duration::ZERO, |since| now.saturating_sub(since))
     }
 
-    /// Returns true if an echo must be sent. Each stream has one in flight at most.
-    fn begin_echo(&mut self, now: Duration) -> bool {
+    /// Returns true if a ping must be sent. Each stream has one in flight at most.
+    fn begin_ping(&mut self, now: Duration) -> bool {
         let is_free = self.sent_at.is_none();
         self.sent_at.get_or_insert(now);
         self.awaited_since.get_or_insert(now);
@@ -85,15 +85,15 @@ impl Link {
     }
 
     pub(super) fn is_answering(&self, now: Duration) -> bool {
-        self.distance.is_some() && self.bulk.silence(now) < ECHO_TIMEOUT
+        self.distance.is_some() && self.bulk.silence(now) < PING_TIMEOUT
     }
 
-    /// True if the last echo was slow, or an echo is overdue.
+    /// True if the last ping was slow, or a ping is overdue.
     pub(super) fn is_slow(&self, now: Duration) -> bool {
         self.distance.is_some() && self.last_excess.max(self.excess_of(self.bulk.silence(now))) > MARGIN
     }
 
-    /// Files the round trips. An echo that is still awaited counts with its age, so a link that stalls shows before it answers.
+    /// Files the round trips. A ping that is still awaited counts with its age, so a link that stalls shows before it answers.
     pub(super) fn tick(&mut self, Moment { slots, now, .. }: Moment) {
         self.is_all_silent |= self.urgent.silence(now) > slots.stall() / 4;
         for priority in [Priority::Bulk, Priority::Urgent] {
@@ -116,20 +116,20 @@ impl Link {
         if matches!(priority, Priority::Bulk) { &mut self.bulk } else { &mut self.urgent }
     }
 
-    /// Returns the streams on which an echo must be sent now.
-    pub(super) fn begin_echoes(&mut self, is_due: bool, moment: Moment) -> impl Iterator<Item = Priority> {
+    /// Returns the streams on which a ping must be sent now.
+    pub(super) fn begin_pings(&mut self, is_due: bool, moment: Moment) -> impl Iterator<Item = Priority> {
         let Moment { majority_wait, now, .. } = moment;
         let wait = self.bulk.waits.percentiles().high.max(self.excess_of(self.bulk.silence(now)));
         let is_doubted = is_far_longer(wait, majority_wait) || self.urgent.awaited_since.is_some();
-        let sends_bulk = (is_due || self.answers < FIRST_ANSWERS) && self.bulk.begin_echo(now);
-        let sends_urgent = is_due && is_doubted && self.urgent.begin_echo(now);
+        let sends_bulk = (is_due || self.answers < FIRST_ANSWERS) && self.bulk.begin_ping(now);
+        let sends_urgent = is_due && is_doubted && self.urgent.begin_ping(now);
         sends_bulk.then_some(Priority::Bulk).into_iter().chain(sends_urgent.then_some(Priority::Urgent))
     }
 
-    pub(super) fn end_echo(&mut self, on: Priority, outcome: Result<Bytes, RequestError>, moment: Moment) {
+    pub(super) fn end_ping(&mut self, on: Priority, outcome: Result<Bytes, RequestError>, moment: Moment) {
         let Some(sent_at) = self.stream(on).sent_at.take() else { return };
         let response = match outcome {
-            Ok(body) => EchoResponse::of_bytes(&body),
+            Ok(body) => PingResponse::of_bytes(&body),
             Err(RequestError::Refused) => None,
             Err(RequestError::Timeout) => return,
             Err(_) => return self.note_lost_stream(moment),
@@ -154,7 +154,7 @@ impl Link {
         now < self.drops_packets_until && !self.is_all_silent && Rule::LostBulkStreamBreaksLink.holds()
     }
 
-    fn note_answer(&mut self, response: Option<EchoResponse>, round_trip: Duration, now: Duration) {
+    fn note_answer(&mut self, response: Option<PingResponse>, round_trip: Duration, now: Duration) {
         // What a member did before its restart says nothing about this link, and it may have moved meanwhile.
         if self.response.as_ref().map(|it| it.start) != response.as_ref().map(|it| it.start) {
             *self = Self { leads_to_voter: self.leads_to_voter, ..Self::default() };
@@ -175,7 +175,7 @@ impl Link {
             return;
         }
         let was_steady = mem::take(&mut self.slow_answers) >= STEADY_ANSWERS;
-        let reported = self.response.as_ref().map_or(Duration::ZERO, EchoResponse::high);
+        let reported = self.response.as_ref().map_or(Duration::ZERO, PingResponse::high);
         let is_fault_of_other = reported >= self.bulk.waits.percentiles().high / 2;
         if was_steady && is_fault_of_other && Rule::EndedFaultOfOtherIsForgotten.holds() {
             self.bulk.waits = RecentWaits::default();

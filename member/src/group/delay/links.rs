@@ -14,11 +14,11 @@ use super::comparison::{MARGIN, is_worth_naming, median};
 use super::link::{Link, Moment};
 use super::recent_waits::{Percentiles, WAIT_MAX};
 use crate::rules::Rule;
-use crate::wire::echo::EchoResponse;
 use crate::wire::health::Delay;
 use crate::wire::membership::Membership;
+use crate::wire::ping::PingResponse;
 
-/// An idle member sends its echoes at this interval, which costs a few percent of its CPU time.
+/// An idle member sends its pings at this interval, which costs a few percent of its CPU time.
 const IDLE_SLOTS: u32 = 30;
 
 #[derive(Default)]
@@ -39,13 +39,13 @@ impl Links {
     }
 
     /// The last response of each member that still answers.
-    pub(super) fn responses(&self) -> impl Iterator<Item = (u64, &EchoResponse)> {
+    pub(super) fn responses(&self) -> impl Iterator<Item = (u64, &PingResponse)> {
         let answering = self.by_member.iter().filter(|(_, link)| link.is_answering(self.last_tick.now));
         answering.filter_map(|(id, link)| Some((*id, link.response.as_ref()?)))
     }
 
     /// Files the round trips, and judges the links. `own` is what this member, `own_id`, says about itself.
-    pub(super) fn tick(&mut self, own_id: u64, own: &EchoResponse, own_delay: Duration) {
+    pub(super) fn tick(&mut self, own_id: u64, own: &PingResponse, own_delay: Duration) {
         let responses = self.responses().map(|(_, response)| response).chain([own]);
         let snapshot_ends = Vec::from_iter(responses.flat_map(|it| &it.snapshot_ends).copied());
         for (id, link) in &mut self.by_member {
@@ -97,7 +97,7 @@ impl Links {
         waits.filter(|(_, wait)| *wait > MARGIN / 2).map(|(id, wait)| (id, wait.as_millis() as u32))
     }
 
-    /// Returns the member and the stream of each echo to send.
+    /// Returns the member and the stream of each ping to send.
     pub(super) fn begin_round(&mut self, is_alert: bool) -> Vec<(u64, Priority)> {
         let moment @ Moment { slots, now, .. } = self.last_tick;
         let is_due = is_alert || now >= self.last_round + slots.length * IDLE_SLOTS;
@@ -105,7 +105,7 @@ impl Links {
             self.last_round = now;
         }
         let links = self.by_member.iter_mut();
-        links.flat_map(|(id, link)| link.begin_echoes(is_due, moment).map(|on| (*id, on))).collect()
+        links.flat_map(|(id, link)| link.begin_pings(is_due, moment).map(|on| (*id, on))).collect()
     }
 
     /// The delay of the slowest link that a leader needs for a majority, if the other voters are at these members.

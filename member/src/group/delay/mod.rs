@@ -2,7 +2,7 @@
 //!
 //! | a call waits for | sample | taken by |
 //! |---|---|---|
-//! | the network | the round trip of an [echo](link), beyond the link's distance | the meter's thread and the transport |
+//! | the network | the round trip of a [ping](link), beyond the link's distance | the meter's thread and the transport |
 //! | the disk | each write of the log or the journal with its fsync, and each probe | the thread that writes |
 //! | the CPU | how late the meter's thread wakes, and how late a raft thread begins its tick | those threads |
 //! | the state machine | the age of the [oldest entry](unapplied) that is committed and not applied, and the time of a write or a query | each node, and the applier |
@@ -36,29 +36,29 @@ use raftring::{Priority, RequestError};
 use self::blame::Part;
 pub(super) use self::comparison::is_far_longer;
 use self::comparison::median;
-pub(crate) use self::link::ECHO_TIMEOUT;
 use self::link::Moment;
+pub(crate) use self::link::PING_TIMEOUT;
 use self::links::Links;
 pub(super) use self::recent_waits::WINDOW_SLOTS;
 use self::recent_waits::{Percentiles, RecentWaits, Slots};
 use self::suspicion::Suspicion;
 use crate::rules::Rule;
-use crate::wire::echo::{EchoRequest, EchoResponse, Waits};
 use crate::wire::health::Delay;
 use crate::wire::membership::Membership;
+use crate::wire::ping::{PingRequest, PingResponse, Waits};
 
 /// The waits of this many first slots do not count, because a start replays logs and opens files.
 const WARM_UP_SLOTS: u64 = 20;
 
-/// A member sends an echo at each tick for this many slots after it had a reason to, and otherwise only now and then.
+/// A member sends a ping at each tick for this many slots after it had a reason to, and otherwise only now and then.
 const ALERT_SLOTS: u64 = 10;
 
 /// Load can cause pauses up to this length. A CPU limit stops a process for the rest of a period of 100 ms, and a thread may miss
 /// its turn in the next one.
 const THROTTLED_PAUSE_MAX: Duration = Duration::from_millis(250);
 
-/// The member that gets an echo, and the stream that carries it.
-pub(crate) type Echo = (u64, Priority);
+/// The member that gets a ping, and the stream that carries it.
+pub(crate) type Ping = (u64, Priority);
 
 pub(crate) type SharedMeter = Arc<Mutex<DelayMeter>>;
 
@@ -138,8 +138,8 @@ impl DelayMeter {
         self.note_load();
     }
 
-    /// Files the samples, and returns a request with the echoes that must carry it. The meter's thread was to call this at `due`.
-    pub(crate) fn tick(&mut self, due: Duration, now: Duration) -> (Bytes, Vec<Echo>) {
+    /// Files the samples, and returns a request with the pings that must carry it. The meter's thread was to call this at `due`.
+    pub(crate) fn tick(&mut self, due: Duration, now: Duration) -> (Bytes, Vec<Ping>) {
         self.now = now;
         self.links.last_tick = Moment { slots: self.slots, now, ..self.links.last_tick };
         let slot = self.slots.at(now);
@@ -163,21 +163,21 @@ impl DelayMeter {
             self.note_load();
         }
 
-        // The others learn of a restart from their next echo, which must come before they would yield to this member.
+        // The others learn of a restart from their next ping, which must come before they would yield to this member.
         let is_urgent = slot < self.urgent_until || !is_warm;
-        let echoes = self.links.begin_round(is_urgent || slot < self.alert_until);
-        (EchoRequest { is_urgent }.to_bytes(), echoes)
+        let pings = self.links.begin_round(is_urgent || slot < self.alert_until);
+        (PingRequest { is_urgent }.to_bytes(), pings)
     }
 
-    /// Each echo of a tick must get its outcome.
-    pub(crate) fn end_echo(&mut self, echo: Echo, outcome: Result<Bytes, RequestError>, now: Duration) {
-        if let Some(link) = self.links.by_member.get_mut(&echo.0) {
-            link.end_echo(echo.1, outcome, Moment { now, ..self.links.last_tick });
+    /// Each ping of a tick must get its outcome.
+    pub(crate) fn end_ping(&mut self, ping: Ping, outcome: Result<Bytes, RequestError>, now: Duration) {
+        if let Some(link) = self.links.by_member.get_mut(&ping.0) {
+            link.end_ping(ping.1, outcome, Moment { now, ..self.links.last_tick });
         }
     }
 
-    /// Responds to the echo of another member.
-    pub(crate) fn respond(&mut self, request: EchoRequest) -> Bytes {
+    /// Responds to the ping of another member.
+    pub(crate) fn respond(&mut self, request: PingRequest) -> Bytes {
         if request.is_urgent {
             self.alert_until = self.slots.at(self.now) + ALERT_SLOTS;
         }
@@ -185,10 +185,10 @@ impl DelayMeter {
     }
 
     /// What this member says about itself.
-    pub(crate) fn response(&self) -> EchoResponse {
+    pub(crate) fn response(&self) -> PingResponse {
         let (doubted, doubted_millis) = self.links.doubted().unzip();
         let sender = (!self.snapshot_receivers.is_empty()).then_some(self.own);
-        EchoResponse {
+        PingResponse {
             start: self.start,
             high_micros: self.waits(|it| it.high).longest().as_micros() as u32,
             usual: self.waits(|it| it.usual),
@@ -210,7 +210,7 @@ impl DelayMeter {
             return Some((self.uptime(), self.is_suspect()));
         }
         let link = self.links.by_member.get(&member)?;
-        let EchoResponse { uptime_millis, is_suspect, .. } = *link.response.as_ref()?;
+        let PingResponse { uptime_millis, is_suspect, .. } = *link.response.as_ref()?;
         Some((Duration::from_millis(uptime_millis) + self.now.saturating_sub(link.answered_at), is_suspect))
     }
 
@@ -232,14 +232,14 @@ impl DelayMeter {
             syncs: micros(self.syncs.percentiles()),
             turns: micros(self.turns.percentiles()),
             applies: micros(self.applies.percentiles()),
-            echoes: self.links.majority_wait(percentile).as_micros() as u32,
+            pings: self.links.majority_wait(percentile).as_micros() as u32,
         }
     }
 
     /// The parts of this member's delay, each with the name that the metrics give it.
     pub(crate) fn parts(&self) -> Vec<(&'static str, Duration)> {
-        let Waits { pauses, syncs, turns, applies, echoes } = self.waits(|it| it.high);
-        [("network", echoes), ("disk", syncs), ("cpu", pauses.max(turns)), ("state_machine", applies)]
+        let Waits { pauses, syncs, turns, applies, pings } = self.waits(|it| it.high);
+        [("network", pings), ("disk", syncs), ("cpu", pauses.max(turns)), ("state_machine", applies)]
             .map(|(name, micros)| (name, Duration::from_micros(micros.into())))
             .into()
     }
@@ -279,7 +279,7 @@ impl DelayMeter {
         self.links.by_member.get(&member).and_then(|link| link.distance).unwrap_or_default()
     }
 
-    /// For how long an echo to this member has been awaited.
+    /// For how long a ping to this member has been awaited.
     pub(crate) fn silence_of(&self, member: u64) -> Duration {
         self.links.by_member.get(&member).map_or(Duration::ZERO, |link| link.bulk.silence(self.now))
     }

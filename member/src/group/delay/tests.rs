@@ -1,4 +1,4 @@
-//! Three meters, whose echoes take the times that a test chooses.
+//! Three meters, whose pings take the times that a test chooses.
 
 use super::*;
 use crate::error::lock;
@@ -9,7 +9,7 @@ const MEMBERS: [u64; 3] = [1, 2, 3];
 struct Meters {
     meters: [SharedMeter; 3],
     now: Duration,
-    echoes: usize,
+    pings: usize,
 }
 
 fn start(member: u64, start: u64) -> SharedMeter {
@@ -25,7 +25,7 @@ fn start(member: u64, start: u64) -> SharedMeter {
 
 impl Meters {
     fn new() -> Self {
-        Self { meters: MEMBERS.map(|member| start(member, 1)), now: Duration::ZERO, echoes: 0 }
+        Self { meters: MEMBERS.map(|member| start(member, 1)), now: Duration::ZERO, pings: 0 }
     }
 
     fn of(&self, member: u64) -> std::sync::MutexGuard<'_, DelayMeter> {
@@ -37,13 +37,13 @@ impl Meters {
         for _ in 0..10 * seconds {
             self.now += TICK;
             for from in MEMBERS {
-                let (request, echoes) = self.of(from).tick(self.now, self.now);
-                self.echoes += echoes.len();
-                for echo @ (to, _) in echoes {
+                let (request, pings) = self.of(from).tick(self.now, self.now);
+                self.pings += pings.len();
+                for ping @ (to, _) in pings {
                     let took = round_trip_ms(from.min(to), from.max(to)).map(Duration::from_millis);
-                    let request = EchoRequest::of_bytes(&request).expect("an echo");
+                    let request = PingRequest::of_bytes(&request).expect("a ping");
                     let outcome = took.map(|_| self.of(to).respond(request)).ok_or(RequestError::NoLink);
-                    self.of(from).end_echo(echo, outcome, self.now + took.unwrap_or_default());
+                    self.of(from).end_ping(ping, outcome, self.now + took.unwrap_or_default());
                 }
             }
         }
@@ -143,16 +143,16 @@ fn a_restarted_member_makes_no_other_one_slow_until_it_has_filled_its_window() {
 }
 
 #[test]
-fn idle_members_send_few_echoes_until_one_of_them_has_writes() {
+fn idle_members_send_few_pings_until_one_of_them_has_writes() {
     let mut meters = Meters::new();
     meters.run(10, |_, _| Some(2));
-    meters.echoes = 0;
+    meters.pings = 0;
     meters.run(30, |_, _| Some(2));
-    assert_eq!(meters.echoes, 6 * 10);
+    assert_eq!(meters.pings, 6 * 10);
     meters.of(1).note_load();
-    meters.echoes = 0;
+    meters.pings = 0;
     meters.run(1, |_, _| Some(2));
-    assert!(meters.echoes > 6 * 8, "{}", meters.echoes);
+    assert!(meters.pings > 6 * 8, "{}", meters.pings);
 }
 
 #[test]

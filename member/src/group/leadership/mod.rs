@@ -62,7 +62,7 @@ use crate::wire::health::NodeHealth;
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Step {
     /// Sends heartbeats now.
-    Ping,
+    SendHeartbeats,
     /// Begins a transfer to this voter. A follower asks its leader for that.
     Transfer(u64),
     /// Makes this voter campaign although it lacks uncommitted entries of the leader. If it wins, those are lost.
@@ -127,7 +127,7 @@ impl Leadership {
                     return None;
                 }
                 let former = self.awaited.replace(Awaited { cause, to, tick: state.ticks });
-                former.is_none_or(|former| former.tick < state.ticks).then_some(Step::Ping)
+                former.is_none_or(|former| former.tick < state.ticks).then_some(Step::SendHeartbeats)
             }
         };
         match cause {
@@ -253,7 +253,7 @@ mod tests {
         let [heard, silent, unknown] =
             ["http://m2:1", "http://m3:1", "http://m4:1"].map(|url| call(&mut leadership, &state, url));
         state.hear(2, NodeHealth::good());
-        assert_eq!(leadership.advance_calls(&state), [Step::Ping]);
+        assert_eq!(leadership.advance_calls(&state), [Step::SendHeartbeats]);
         assert_eq!(leadership.advance_calls(&state), []);
         assert_eq!(leadership.note_response(&state, 3), None);
         assert_eq!(leadership.note_response(&state, 2), Some(Step::Transfer(2)));

@@ -1,8 +1,8 @@
 //! Lets the followers replace a leader that can send only a trickle.
 //!
 //! Such a leader wants to yield, but its order waits behind its earlier messages, and each of those puts the election off again. So
-//! a follower ignores a leader whose heartbeats arrive at less than half their rate, and whose echoes are long overdue. A large append
-//! delays only the echo, and a pause only the heartbeats.
+//! a follower ignores a leader whose heartbeats arrive at less than half their rate, and whose pings are long overdue. A large append
+//! delays only the ping, and a pause only the heartbeats.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use raftring::raftpb::{Message, MessageType};
 use crate::limits::{ELECTION_TICKS, RECENT_TICKS};
 use crate::rules::Rule;
 
-/// One echo, or all those during a deficit together, are long overdue after this many ticks. By then a leader that is able to has
+/// One ping, or all those during a deficit together, are long overdue after this many ticks. By then a leader that is able to has
 /// yielded.
 const SILENT_TICKS: u32 = 3 * ELECTION_TICKS as u32;
 
@@ -24,13 +24,13 @@ pub(crate) struct Trickle {
     leader: u64,
     term: u64,
     deficit: usize,
-    /// The ticks of the present deficit at which an echo was overdue. The link for appends may be less clogged than the other one.
+    /// The ticks of the present deficit at which a ping was overdue. The link for appends may be less clogged than the other one.
     overdue_ticks: u32,
     is_ignored: bool,
 }
 
 impl Trickle {
-    /// `silence` says for how long a voter has not answered an echo.
+    /// `silence` says for how long a voter has not answered a ping.
     pub(crate) fn tick(&mut self, tick: Duration, silence: impl FnOnce(u64) -> Duration) {
         self.deficit = (self.deficit + 1).min(2 * DEFICIT_MAX);
         if self.deficit <= DEFICIT_MAX {

@@ -48,7 +48,7 @@ impl<S: StateMachine> Node<S> {
     pub(super) fn move_leadership(&mut self, steps: impl IntoIterator<Item = Step>) {
         for step in steps {
             match step {
-                Step::Ping => self.state.raft.ping(),
+                Step::SendHeartbeats => self.state.raft.ping(),
                 Step::Transfer(id) => self.state.raft.transfer_leader(id),
                 Step::Force(id) => self.state.raft.raft.send_timeout_now(id),
             }

@@ -15,7 +15,7 @@ use crate::group::calls::window::Respond;
 use crate::group::health::tracker;
 use crate::group::membership::app_versions::Hold;
 use crate::group::membership::conf_change_checks;
-use crate::group::ports::Driver;
+use crate::group::ports::Executor;
 use crate::group::storage::resource_limits::DiskTrouble;
 use crate::group::warnings::Warning;
 use crate::limits::{ELECTION_TICKS, limits};
@@ -25,10 +25,10 @@ use crate::wire::command::{Command, Kind, is_check};
 use crate::wire::version::PROTOCOL_OF_PACKS;
 use crate::{Refusal, StateMachine};
 
-fn frees_space<S: StateMachine>(driver: &dyn Driver<S>, command: &Command) -> bool {
+fn frees_space<S: StateMachine>(executor: &dyn Executor<S>, command: &Command) -> bool {
     matches!(command.kind(), Kind::Write | Kind::WriteOnce)
         && !is_check(command.client, &command.data)
-        && driver.frees_space(&command.data)
+        && executor.frees_space(&command.data)
 }
 
 impl<S: StateMachine> Node<S> {
@@ -84,7 +84,7 @@ impl<S: StateMachine> Node<S> {
         }
         if self.only_frees_space() {
             let refusal = self.state.limits.disk.map_or(Refusal::ShardIsFull, DiskTrouble::refusal);
-            self.writes.refuse_unless(|command| frees_space(&*self.driver, command), &refusal);
+            self.writes.refuse_unless(|command| frees_space(&*self.executor, command), &refusal);
         }
         // A leader does not look into a pack for writes that free space.
         let may_pack = self.state.membership.protocol() >= PROTOCOL_OF_PACKS && !self.only_frees_space();
@@ -95,7 +95,7 @@ impl<S: StateMachine> Node<S> {
                 self.shared_reads().reads.catch_up(self.state.now.elapsed, self.deadline());
             }
         } else if let Some((number, batch)) = self.writes.next_request(may_pack) {
-            self.driver.forward(leader, number, batch);
+            self.executor.forward(leader, number, batch);
         }
     }
 
@@ -140,7 +140,7 @@ impl<S: StateMachine> Node<S> {
 
     /// Returns the response, which is empty if this leader has the batch in its log, from this request or an earlier one.
     fn accept_batch(&mut self, from: u64, batch: Batch) -> Option<&'static str> {
-        let takes_space = || !batch.commands.iter().all(|command| frees_space(&*self.driver, command));
+        let takes_space = || !batch.commands.iter().all(|command| frees_space(&*self.executor, command));
         let is_behind = self.refuses_writes() || self.only_frees_space() && takes_space();
         let is_for_this_term =
             batch.id.term == self.state.raft.raft.term || !Rule::BatchBelongsToTerm.holds();
@@ -193,7 +193,7 @@ impl<S: StateMachine> Node<S> {
         }
         drop(reads);
         match request {
-            Some(Request::Heartbeats(heartbeats)) => self.driver.send(&mut self.state.raft, heartbeats),
+            Some(Request::Heartbeats(heartbeats)) => self.executor.send(&mut self.state.raft, heartbeats),
             Some(Request::ReadIndex(context)) => self.state.raft.read_index(context),
             None => {}
         }
@@ -203,11 +203,11 @@ impl<S: StateMachine> Node<S> {
     pub(super) fn flush_work(&mut self) {
         if !self.work.is_empty() {
             self.publish_for_reads();
-            self.driver.queue_work(mem::take(&mut self.work));
+            self.executor.queue_work(mem::take(&mut self.work));
         }
         let released = self.shared_reads().note_queued(self.state.applied.index);
         if !released.reads.is_empty() {
-            self.driver.queue_work(released.reads);
+            self.executor.queue_work(released.reads);
         }
         for reply in released.backups {
             self.snapshots.add_backup(&self.state, reply);

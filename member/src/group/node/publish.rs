@@ -42,9 +42,9 @@ impl<S: StateMachine> Node<S> {
             }
         }
         // The view of a shard has no size of its log, because the registry has the sum of all logs.
-        let log_bytes = self.driver.own_disk().map_or(0, |disk| disk.usage().kept);
+        let log_bytes = self.executor.own_disk().map_or(0, |disk| disk.usage().kept);
         let view = self.view(log_bytes);
-        self.driver.publish(view);
+        self.executor.publish(view);
     }
 
     fn view(&self, log_bytes: u64) -> View {

@@ -89,7 +89,7 @@ impl<S: StateMachine> raft_rs::Member for Node<S> {
             self.prepare_to_send(message);
         }
         self.publish_for_reads();
-        self.driver.send(&mut self.state.raft, messages);
+        self.executor.send(&mut self.state.raft, messages);
     }
 
     fn install(
@@ -103,10 +103,10 @@ impl<S: StateMachine> raft_rs::Member for Node<S> {
             Membership::read(&snapshot.data).ok_or_else(|| Failure::Format(format!("snapshot {index}")))?;
         self.state.membership = Arc::new(membership.clone());
         self.check_app_version()?;
-        let checkpoint = self.driver.read_checkpoint(SnapshotMeta { index, term, membership })?;
+        let checkpoint = self.executor.read_checkpoint(SnapshotMeta { index, term, membership })?;
         let base = MemberBase { identity: self.identity.clone(), checkpoint: checkpoint.clone() };
         self.mark_copy();
-        self.snapshots.install(&mut self.state, &mut *self.driver, base, hard_state)?;
+        self.snapshots.install(&mut self.state, &mut *self.executor, base, hard_state)?;
         self.work.push(Work::Restore(Box::new(checkpoint)));
         self.writes.skip_to(term);
         self.membership_changed();
@@ -119,7 +119,7 @@ impl<S: StateMachine> raft_rs::Member for Node<S> {
         if !sync && entries.is_empty() {
             return Ok(());
         }
-        match self.driver.append_with_barrier(&record) {
+        match self.executor.append_with_barrier(&record) {
             Err(error) if Rule::ErrorStopsMember.holds() => Err(error.into()),
             _ => Ok(()),
         }
@@ -132,11 +132,11 @@ impl<S: StateMachine> raft_rs::Member for Node<S> {
     /// raftring's `round` withholds the acks and votes that depend on this record until `saved` counts it.
     fn begin_save(&mut self, entries: &[Entry], hard_state: Option<&HardState>) -> Result<(), Failure> {
         let record = self.state.raft.mut_store().append(entries, hard_state);
-        Ok(self.driver.append_async(record)?)
+        Ok(self.executor.append_async(record)?)
     }
 
     fn saved(&mut self, all: bool) -> Result<u64, Failure> {
-        let count = if all { self.driver.barrier_after_appends() } else { self.driver.count_persisted() };
+        let count = if all { self.executor.barrier_after_appends() } else { self.executor.count_persisted() };
         Ok(count?)
     }
 
@@ -164,7 +164,7 @@ impl<S: StateMachine> raft_rs::Member for Node<S> {
     }
 
     fn metrics(&self) -> Option<&MemberMetrics> {
-        self.driver.metrics()
+        self.executor.metrics()
     }
 
     fn leadership_changed(&mut self, _: &SoftState) {
@@ -217,7 +217,7 @@ impl<S: StateMachine> Node<S> {
         }
         // A shard could remove the file only later, and might then hit the same snapshot, received again. So its unused files
         // stay until the next checkpoint or start.
-        if let Some(disk) = self.driver.own_disk()
+        if let Some(disk) = self.executor.own_disk()
             && self.snapshots.is_received_file_unused(&self.state, index)
         {
             disk.remove_snapshot(index)?;
@@ -232,7 +232,7 @@ impl<S: StateMachine> Node<S> {
 
     /// True if the file that came with a MsgSnap still exists. A shard gets the message only after its file was examined.
     fn has_received_file(&mut self, index: u64) -> Result<bool, Failure> {
-        match self.driver.own_disk() {
+        match self.executor.own_disk() {
             Some(disk) => Ok(disk.has_snapshot(index)?),
             None => Ok(true),
         }

@@ -12,7 +12,7 @@ use crate::apply::saving::FREEZE_COPY;
 use crate::apply::work::{Report, WithFile, Work};
 use crate::group::calls::backups::Backups;
 use crate::group::health::state_watch::HANG_TIME;
-use crate::group::ports::{Driver, OwnDisk};
+use crate::group::ports::{Executor, OwnDisk};
 use crate::group::raft_state::RaftState;
 use crate::group::storage::catch_up;
 use crate::group::storage::checkpoints::{Checkpoints, Mark};
@@ -74,11 +74,11 @@ impl Snapshots {
         self.checkpoints.note_job(done);
     }
 
-    pub(super) fn tick<S: StateMachine>(&mut self, state: &mut RaftState, driver: &mut dyn Driver<S>) {
+    pub(super) fn tick<S: StateMachine>(&mut self, state: &mut RaftState, executor: &mut dyn Executor<S>) {
         self.update_withheld(state);
-        let written = written_bytes(driver);
-        self.checkpoints.tick(state, written, |bytes| driver.free_bytes().is_ok_and(|free| free < bytes));
-        if let Some(disk) = driver.own_disk() {
+        let written = written_bytes(executor);
+        self.checkpoints.tick(state, written, |bytes| executor.free_bytes().is_ok_and(|free| free < bytes));
+        if let Some(disk) = executor.own_disk() {
             self.check_files(state, disk);
         }
     }
@@ -111,14 +111,14 @@ impl Snapshots {
     pub(super) fn request_checkpoint<S: StateMachine>(
         &mut self,
         state: &RaftState,
-        driver: &mut dyn Driver<S>,
+        executor: &mut dyn Executor<S>,
         work: &mut Vec<Work<S>>,
     ) {
         if self.checkpoints.await_applier(state) {
             work.push(Work::Notify);
         }
         if let Some(request) =
-            self.checkpoints.request(state, self.backups.is_waiting(), || written_bytes(driver))
+            self.checkpoints.request(state, self.backups.is_waiting(), || written_bytes(executor))
         {
             if request.file == WithFile::Always {
                 self.backups.begin();
@@ -130,17 +130,17 @@ impl Snapshots {
     pub(super) fn handle_report<S: StateMachine>(
         &mut self,
         state: &mut RaftState,
-        driver: &mut dyn Driver<S>,
+        executor: &mut dyn Executor<S>,
         identity: &Identity,
         report: Report,
     ) {
         match report {
-            Report::Checkpoint(checkpoint) => self.finish_checkpoint(state, driver, identity, *checkpoint),
+            Report::Checkpoint(checkpoint) => self.finish_checkpoint(state, executor, identity, *checkpoint),
             Report::NotSynced => self.checkpoints.note_declined(),
             Report::Notified => self.checkpoints.note_applier_done(),
             Report::SnapshotFailed(cause) => {
                 state.warn(Warning::SnapshotFails, || format!("a snapshot has failed: {cause}"));
-                if let Some(metrics) = driver.metrics() {
+                if let Some(metrics) = executor.metrics() {
                     metrics.count_snapshot_failure();
                 }
                 self.backups.refuse(&cause);
@@ -161,7 +161,7 @@ impl Snapshots {
     fn finish_checkpoint<S: StateMachine>(
         &mut self,
         state: &mut RaftState,
-        driver: &mut dyn Driver<S>,
+        executor: &mut dyn Executor<S>,
         identity: &Identity,
         checkpoint: Checkpoint,
     ) {
@@ -170,7 +170,7 @@ impl Snapshots {
         if let Some(bytes) = checkpoint.file_bytes {
             let took = state.now.elapsed - mark.time;
             slog::info!(state.logger(), "snapshot {} has {} bytes, and took {:.1?}", index, bytes, took);
-            if let Some(metrics) = driver.metrics() {
+            if let Some(metrics) = executor.metrics() {
                 metrics.observe_snapshot(took, bytes);
             }
         }
@@ -178,9 +178,9 @@ impl Snapshots {
             self.backups.retry();
             return;
         }
-        self.backups.answer(identity, &checkpoint, || driver.open_snapshot(index));
+        self.backups.answer(identity, &checkpoint, || executor.open_snapshot(index));
         state.raft.mut_store().set_checkpoint(&checkpoint);
-        self.truncate_log(state, driver, MemberBase { identity: identity.clone(), checkpoint }, mark);
+        self.truncate_log(state, executor, MemberBase { identity: identity.clone(), checkpoint }, mark);
         // The transfers begin now, because the file must be open before the next checkpoint can remove it.
         let waiting: Vec<_> = catch_up::beyond_log(state).collect();
         for follower in waiting {
@@ -192,12 +192,12 @@ impl Snapshots {
     fn truncate_log<S: StateMachine>(
         &mut self,
         state: &RaftState,
-        driver: &mut dyn Driver<S>,
+        executor: &mut dyn Executor<S>,
         base: MemberBase,
         mark: Mark,
     ) {
         let keep = self.checkpoints.truncate(state, mark);
-        driver.submit(Job::Truncate(Box::new(base), keep));
+        executor.submit(Job::Truncate(Box::new(base), keep));
     }
 
     // Receiving snapshots.
@@ -206,15 +206,15 @@ impl Snapshots {
     pub(super) fn install<S: StateMachine>(
         &mut self,
         state: &mut RaftState,
-        driver: &mut dyn Driver<S>,
+        executor: &mut dyn Executor<S>,
         base: MemberBase,
         hard_state: Option<&HardState>,
     ) -> Result<(), Failure> {
         state.raft.mut_store().install(&base.checkpoint, hard_state);
-        driver.install_with_barrier(Manifest::new(base.clone(), state.log().hard_state()))?;
+        executor.install_with_barrier(Manifest::new(base.clone(), state.log().hard_state()))?;
         let applied_bytes = state.applied.bytes;
         let applied = Position::of(&base.checkpoint, applied_bytes);
-        self.truncate_log(state, driver, base, Mark { applied_bytes, ..Mark::default() });
+        self.truncate_log(state, executor, base, Mark { applied_bytes, ..Mark::default() });
         state.applied = applied;
         self.is_restoring = true;
         Ok(())
@@ -265,6 +265,6 @@ impl Snapshots {
 }
 
 /// The bytes that the node's log has written since the start. The writes of a shard go to the journal, and do not count.
-fn written_bytes<S: StateMachine>(driver: &mut dyn Driver<S>) -> u64 {
-    driver.own_disk().map_or(0, |disk| disk.usage().written)
+fn written_bytes<S: StateMachine>(executor: &mut dyn Executor<S>) -> u64 {
+    executor.own_disk().map_or(0, |disk| disk.usage().written)
 }

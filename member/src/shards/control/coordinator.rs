@@ -2,7 +2,7 @@
 //!
 //! At each [`Coordinator::tick`] it creates the replicas that the table places here, reports to the other members, advances the
 //! [`edits`](super::edits) of callers, and computes the health. At the root group's leader it also proposes the
-//! [`planner`]'s next table, and removes the members that have left. The driver carries out the returned [`Directive`]s.
+//! [`planner`]'s next table, and removes the members that have left. The executor carries out the returned [`Directive`]s.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -30,11 +30,11 @@ use crate::shards::health::impaired_members::{self, SlowMembers};
 use crate::shards::health::lagging_members::{LaggingMembers, with_lagging_voters};
 use crate::shards::health::links::{self, BrokenLinks};
 use crate::shards::health::member_reports::MemberReports;
+use crate::shards::health::monitor::{Connectivity, Monitor};
 use crate::shards::health::move_progress::{MoveTracker, StalledMoves};
 use crate::shards::health::readiness::ReplicaReadiness;
 use crate::shards::health::reporter::{self, ReportTimer};
 use crate::shards::health::silence::SilenceTracker;
-use crate::shards::health::witness::{Connectivity, Witness};
 use crate::shards::registry::ReplicaRegistry;
 use crate::shards::storage::files::Holdings;
 use crate::shards::storage::part::Part;
@@ -52,7 +52,7 @@ const CREATED_AT_ONCE: usize = 64;
 /// A follower of the root group plans only to report its health. It plans again after this many ticks, or after a change.
 const FOLLOWER_PLAN_TICKS: u32 = 5;
 
-/// What the driver must do for the coordinator.
+/// What the executor must do for the coordinator.
 pub(crate) enum Directive {
     /// Proposes this write of the next table to the root group. The coordinator repeats the directive if it has no effect.
     Propose(Vec<u8>),
@@ -89,7 +89,7 @@ pub(crate) struct Coordinator {
     differences: Differences,
     moves: MoveTracker,
     silence: SilenceTracker,
-    witness: Witness,
+    monitor: Monitor,
     edits: Edits,
     /// The last plan. The health shows its figures.
     plan: Plan,
@@ -167,7 +167,7 @@ impl Coordinator {
             differences: Differences::default(),
             moves: MoveTracker::default(),
             silence: SilenceTracker::default(),
-            witness: Witness::default(),
+            monitor: Monitor::default(),
             edits: Edits::default(),
             plan: Plan::default(),
             last_planning: None,
@@ -185,17 +185,17 @@ impl Coordinator {
         self.edits.add(edit, &self.config, now);
     }
 
-    /// The driver calls this when it learns that this member was removed from the root group.
+    /// The executor calls this when it learns that this member was removed from the root group.
     pub(crate) fn note_removed(&mut self) {
         self.edits.answer_own(self.own_id());
     }
 
-    /// The driver calls this before each tick.
+    /// The executor calls this before each tick.
     pub(super) fn observe_dials(&mut self, probes_of: impl Fn(MemberId) -> Probes) {
         self.failed_dials.observe(self.own_id(), &self.reports, probes_of);
     }
 
-    /// Returns the current health, and what the driver must do.
+    /// Returns the current health, and what the executor must do.
     ///
     /// `root` must be at least as recent as `table`, or a member that the table has would seem to be gone.
     pub(crate) fn tick(
@@ -349,8 +349,8 @@ impl Coordinator {
             (id, if registry.has_report_since(id, since) { Connectivity::Up } else { connectivity(id) })
         };
         let others = root.membership.member_ids().filter(|id| *id != own);
-        report.is_witness = true;
-        report.unheard = self.witness.observe(&self.config, others.map(observe), now.elapsed);
+        report.is_monitor = true;
+        report.unheard = self.monitor.observe(&self.config, others.map(observe), now.elapsed);
         report.empty = reporter::empty_replicas(registry, table, own);
         report
     }

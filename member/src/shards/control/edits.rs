@@ -13,7 +13,7 @@ use super::removals::{self, Removal};
 use super::verdicts::{Choice, Judgment};
 use crate::pending::Reply;
 use crate::rules::Rule;
-use crate::shards::health::witness::silence_time;
+use crate::shards::health::monitor::silence_time;
 use crate::shards::table::Table;
 use crate::wire::ids::MemberId;
 use crate::{Config, Error, Refusal};
@@ -106,7 +106,7 @@ impl Edit {
     /// The time after which the call gives up.
     fn timeout(&self, config: &Config) -> Duration {
         match self {
-            // The witnesses may only have begun to listen.
+            // The monitors may only have begun to listen.
             Self::Recover(_) | Self::DeclareLost(..) => config.timeout + silence_time(config),
             // The call may have to wait until it is settled.
             Self::Suspend(..) => config.timeout + config.election_timeout * SETTLING_ELECTIONS,

@@ -1,7 +1,7 @@
 //! Decides from the reports of all members whether a member is lost. One member's silence is no evidence of that.
 //!
-//! The witnesses are this member and the members that it hears, and they must be a majority. A single witness that hears a member
-//! outweighs all other witnesses. So does an operator who has reached that member.
+//! The monitors are this member and the members that it hears, and they must be a majority. A single monitor that hears a member
+//! outweighs all other monitors. So does an operator who has reached that member.
 
 use super::context::Context;
 use crate::Refusal;
@@ -9,7 +9,7 @@ use crate::rules::Rule;
 use crate::wire::ids::MemberId;
 use crate::wire::report::MemberReport;
 
-/// How a refusal names the operator as a witness.
+/// How a refusal names the operator as a monitor.
 const OPERATOR: &str = "raftring-ctl";
 
 /// What is known about one member, the subject.
@@ -17,14 +17,14 @@ const OPERATOR: &str = "raftring-ctl";
 pub(super) enum Liveness {
     /// This member has a recent report from the subject.
     Heard,
-    /// This member has no recent report from the subject, but the witness with this id hears the subject.
+    /// This member has no recent report from the subject, but the monitor with this id hears the subject.
     HeardBy(MemberId),
     ReachedByOperator,
-    /// No witness hears the subject, but some have not listened for long enough.
+    /// No monitor hears the subject, but some have not listened for long enough.
     Undecided,
-    /// No witness has heard the subject for a long time. The subject may be dead, or may serve behind a partition.
+    /// No monitor has heard the subject for a long time. The subject may be dead, or may serve behind a partition.
     Silent,
-    /// The subject's host has refused the connections of every witness for a long time, so the process is gone.
+    /// The subject's host has refused the connections of every monitor for a long time, so the process is gone.
     Stopped,
     /// The subject is no longer in the root group, and can never take part again.
     Removed,
@@ -49,18 +49,18 @@ impl Liveness {
 }
 
 impl<'a> Evidence<'a> {
-    /// Fails if the witnesses are too few, or if one is of a release that does not testify.
+    /// Fails if the monitors are too few, or if one is of a release that does not testify.
     pub(super) fn gather(
         context: &'a Context<'a>,
         probe: Option<&'a OperatorProbe>,
     ) -> Result<Self, Refusal> {
         let Context { root, reports, .. } = context;
-        if let Some((member, _)) = reports.iter().find(|(_, report)| !report.is_witness) {
+        if let Some((member, _)) = reports.iter().find(|(_, report)| !report.is_monitor) {
             return Err(Refusal::Outdated(root.membership.member_url(member).to_owned()));
         }
         let voters = root.membership.voting_members();
-        let witnesses = voters.clone().filter(|id| reports.hears(*id)).count();
-        if 2 * witnesses <= voters.count() && Rule::WitnessesAreMajority.holds() {
+        let monitors = voters.clone().filter(|id| reports.hears(*id)).count();
+        if 2 * monitors <= voters.count() && Rule::MonitorsAreMajority.holds() {
             return Err(Refusal::TooFewWitnesses);
         }
         Ok(Self { context, probe })
@@ -73,14 +73,14 @@ impl<'a> Evidence<'a> {
             return Liveness::Heard;
         }
         let mut testimony = Vec::new();
-        for (witness, report) in self.witnesses() {
+        for (monitor, report) in self.monitors() {
             match report.outage_of(member) {
                 Some(unheard) => testimony.push(unheard),
-                None => return Liveness::HeardBy(witness),
+                None => return Liveness::HeardBy(monitor),
             }
         }
         let has_reached = |probe: &OperatorProbe| !probe.unreached.iter().any(|url| info.has_url(url));
-        if self.probe.is_some_and(has_reached) && Rule::OperatorIsWitness.holds() {
+        if self.probe.is_some_and(has_reached) && Rule::OperatorIsMonitor.holds() {
             Liveness::ReachedByOperator
         } else if !testimony.iter().all(|it| it.is_silent) {
             Liveness::Undecided
@@ -97,21 +97,21 @@ impl<'a> Evidence<'a> {
         self.probe.zip(url).is_some_and(|(probe, url)| !probe.unreached.contains(url))
     }
 
-    /// If a witness reaches the member, returns the URL of the member and the name of that witness.
+    /// If a monitor reaches the member, returns the URL of the member and the name of that monitor.
     pub(super) fn sighting(&self, member: MemberId) -> Option<(String, String)> {
         let url = |id| self.context.root.membership.member_url(id).to_owned();
-        let witness = match self.liveness(member) {
+        let monitor = match self.liveness(member) {
             Liveness::Heard => url(self.context.own_id),
-            Liveness::HeardBy(witness) => url(witness),
+            Liveness::HeardBy(monitor) => url(monitor),
             Liveness::ReachedByOperator => OPERATOR.to_owned(),
             _ => return None,
         };
-        Some((url(member), witness))
+        Some((url(member), monitor))
     }
 
-    fn witnesses(&self) -> impl Iterator<Item = (MemberId, &'a MemberReport)> {
+    fn monitors(&self) -> impl Iterator<Item = (MemberId, &'a MemberReport)> {
         let own = self.context.own_id;
         let all = self.context.reports.iter();
-        all.filter(move |(id, _)| *id == own || Rule::AllWitnessesAreAsked.holds())
+        all.filter(move |(id, _)| *id == own || Rule::AllMonitorsAreAsked.holds())
     }
 }

@@ -15,7 +15,7 @@ use crate::group::ports::Input;
 use crate::group::status::view::View;
 use crate::group::time::Now;
 use crate::shards::health::failed_dials::Probes;
-use crate::shards::health::witness::Connectivity;
+use crate::shards::health::monitor::Connectivity;
 use crate::shards::root_group::RootGroup;
 use crate::shards::router::{Router, Signal};
 use crate::shards::storage::disk_tasks::LogTask;
@@ -29,7 +29,7 @@ use crate::{Failure, ShardHealth, Sharded};
 /// A stop takes at most `Config::timeout` plus this many election timeouts, even if the journal hangs. Open calls are then dropped.
 const STOP_ELECTIONS_MAX: u32 = 2;
 
-/// What the supervisor needs of its driver. No method waits.
+/// What the supervisor needs of its executor. No method waits.
 pub(crate) trait SupervisorPorts {
     fn now(&self) -> Now;
     fn connectivity(&self, member: MemberId) -> Connectivity;
@@ -90,7 +90,7 @@ impl<S: Sharded> Supervisor<S> {
         self.next_tick
     }
 
-    /// True once all workers have exited, or a stop has taken too long. The driver then stops the root group.
+    /// True once all workers have exited, or a stop has taken too long. The executor then stops the root group.
     pub(crate) fn is_done(&self, now: Duration) -> bool {
         self.running_workers == 0 || self.stop_deadline.is_some_and(|deadline| now >= deadline)
     }

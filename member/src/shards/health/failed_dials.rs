@@ -1,6 +1,6 @@
 //! Finds the members that this one hears, and cannot dial.
 //!
-//! Reports and echoes take a link that either end may have dialled. So they still arrive if a firewall blocks the dials in one
+//! Reports and pings take a link that either end may have dialled. So they still arrive if a firewall blocks the dials in one
 //! direction, but snapshots do not.
 
 use std::collections::BTreeMap;

@@ -4,7 +4,7 @@
 //! | module | job |
 //! |---|---|
 //! | [`reporter`] | makes this member's report |
-//! | [`witness`] | adds for how long this member has not heard the others |
+//! | [`monitor`] | adds for how long this member has not heard the others |
 //! | [`failed_dials`] | finds the members that are heard, and cannot be dialled |
 //! | [`member_reports`] | keeps the last report of each member |
 //! | [`links`] | collects the broken links of all members |
@@ -26,10 +26,10 @@ pub(crate) mod impaired_members;
 pub(crate) mod lagging_members;
 pub(crate) mod links;
 pub(crate) mod member_reports;
+pub(crate) mod monitor;
 pub(crate) mod move_bytes;
 pub(crate) mod move_progress;
 pub(crate) mod readiness;
 pub(crate) mod reporter;
 pub(crate) mod silence;
-pub(crate) mod witness;
 mod zones;

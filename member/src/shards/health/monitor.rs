@@ -18,7 +18,7 @@ const STOP_ELECTIONS_MIN: u32 = 5;
 /// A member counts as silent this many election timeouts later, so that a member that was killed counts as stopped first.
 const SILENCE_ELECTIONS_EXTRA: u32 = 2;
 
-/// A witness restarts its timers after a pause of its own that is longer than the stop time divided by this.
+/// A monitor restarts its timers after a pause of its own that is longer than the stop time divided by this.
 const PAUSE_DIVISOR: u32 = 5;
 
 /// The state of this member's connections to another one.
@@ -41,7 +41,7 @@ struct Outage {
 }
 
 #[derive(Default)]
-pub(crate) struct Witness {
+pub(crate) struct Monitor {
     outages: BTreeMap<MemberId, Outage>,
     observed_at: Duration,
 }
@@ -50,12 +50,12 @@ fn stop_time(config: &Config) -> Duration {
     STOP_TIME_MIN.max(config.election_timeout * STOP_ELECTIONS_MIN)
 }
 
-/// After this time a witness has decided whether a member that it does not hear is stopped or only silent.
+/// After this time a monitor has decided whether a member that it does not hear is stopped or only silent.
 pub(crate) fn silence_time(config: &Config) -> Duration {
     stop_time(config) + config.election_timeout * SILENCE_ELECTIONS_EXTRA
 }
 
-impl Witness {
+impl Monitor {
     /// Takes the connectivity to each other member, and returns the testimony for the next report.
     pub(crate) fn observe(
         &mut self,
@@ -98,14 +98,14 @@ mod tests {
 
     /// Observes member 2 once in each of these seconds. Returns whether it then counts as silent, and whether as stopped.
     fn watch(
-        witness: &mut Witness,
+        monitor: &mut Monitor,
         connectivity: Connectivity,
         seconds: impl Iterator<Item = u64>,
     ) -> Option<(bool, bool)> {
         let config = Config::new("shop", "http://a:1", ["http://b:1"]);
         let mut testimony = Vec::new();
         for second in seconds {
-            testimony = witness.observe(
+            testimony = monitor.observe(
                 &config,
                 [(MemberId(2), connectivity)].into_iter(),
                 Duration::from_secs(second),
@@ -116,20 +116,20 @@ mod tests {
 
     #[test]
     fn a_member_is_stopped_only_while_all_dials_have_been_refused_for_long() {
-        let witness = &mut Witness::default();
-        assert_eq!(watch(witness, Refused, 0..5), Some((false, false)));
-        assert_eq!(watch(witness, Refused, 5..6), Some((true, true)));
-        assert_eq!(watch(witness, Down, 6..8), Some((true, false)));
-        assert_eq!(watch(witness, Refused, 8..13), Some((true, false)));
-        assert_eq!(watch(witness, Up, 13..14), None);
-        assert_eq!(watch(witness, Refused, 14..19), Some((false, false)));
+        let monitor = &mut Monitor::default();
+        assert_eq!(watch(monitor, Refused, 0..5), Some((false, false)));
+        assert_eq!(watch(monitor, Refused, 5..6), Some((true, true)));
+        assert_eq!(watch(monitor, Down, 6..8), Some((true, false)));
+        assert_eq!(watch(monitor, Refused, 8..13), Some((true, false)));
+        assert_eq!(watch(monitor, Up, 13..14), None);
+        assert_eq!(watch(monitor, Refused, 14..19), Some((false, false)));
     }
 
     #[test]
     fn the_time_before_a_start_or_in_a_pause_is_no_silence() {
-        let witness = &mut Witness::default();
-        assert_eq!(watch(witness, Down, 100..107), Some((false, false)));
-        assert_eq!(watch(witness, Down, 200..207), Some((false, false)));
-        assert_eq!(watch(witness, Down, 207..208), Some((true, false)));
+        let monitor = &mut Monitor::default();
+        assert_eq!(watch(monitor, Down, 100..107), Some((false, false)));
+        assert_eq!(watch(monitor, Down, 200..207), Some((false, false)));
+        assert_eq!(watch(monitor, Down, 207..208), Some((true, false)));
     }
 }

@@ -36,10 +36,10 @@ pub(crate) struct DiskSpace {
     /// The bytes that a snapshot must leave free.
     reserve: u64,
     journal_bytes: u64,
-    /// The free bytes, minus the space that is reserved for flushing the backlogs.
+    /// The free bytes, minus the space that is reserved for flushing the write buffers.
     free_bytes: AtomicU64,
     /// The size of the records that the workers have passed to the journal, and that the thread of the own logs
-    /// has not added to the backlogs yet.
+    /// has not added to the write buffers yet.
     queued_bytes: AtomicU64,
     snapshot_bytes: AtomicU64,
     margin_bytes: AtomicU64,
@@ -72,7 +72,7 @@ impl DiskSpace {
         self.exhausted_level() + for_moves + self.database_bytes.load(Relaxed)
     }
 
-    /// A queued record needs space twice: in the journal, and for the flush of its backlog.
+    /// A queued record needs space twice: in the journal, and for the flush of its write buffer.
     fn is_below(&self, level: u64) -> bool {
         self.free_bytes() < level + 2 * self.queued_bytes()
     }
@@ -149,7 +149,7 @@ impl DiskSpace {
         let queued = self.queued_bytes.fetch_sub(bytes, Relaxed);
         assert!(
             queued >= bytes,
-            "{bytes} bytes reach the backlogs, but the workers have queued only {queued}"
+            "{bytes} bytes reach the write buffers, but the workers have queued only {queued}"
         );
     }
 }

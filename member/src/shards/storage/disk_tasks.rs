@@ -59,7 +59,7 @@ pub(crate) enum LogTask {
     ForgetPart,
 }
 
-/// What the thread of the own logs needs of its driver. Each `dir` is the directory of a replica.
+/// What the thread of the own logs needs of its executor. Each `dir` is the directory of a replica.
 pub(crate) trait LogPorts<D> {
     /// The id of this member.
     fn member(&self) -> MemberId;

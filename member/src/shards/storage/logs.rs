@@ -4,22 +4,22 @@
 //! A record is durable as soon as the journal has it. The journal can reuse a segment only when no replica needs a record in it:
 //!
 //! 1. [`ShardLogs::add_commit`] takes each commit of the journal, in order, and adds its records to the in-memory
-//!    [backlog](super::backlog) of each replica's [`OwnLog`]. A backlog remembers the oldest commit that it still needs. Its age
+//!    [write buffer](super::write_buffer) of each replica's [`OwnLog`]. A write buffer remembers the oldest commit that it still needs. Its age
 //!    is the number of bytes that the journal has written since that commit, in [generations](generation_bytes).
-//! 2. When a backlog is 1 to 2 generations old, `announce_flushes` sends [`LogReport::FlushIsNear`] to the node, which takes a
+//! 2. When a write buffer is 1 to 2 generations old, `announce_flushes` sends [`LogReport::FlushIsNear`] to the node, which takes a
 //!    checkpoint if that is cheaper than a flush. The age depends on the shard's number, so that the checkpoints are staggered.
 //! 3. Every checkpoint arrives in [`ShardLogs::serve`] as a truncation, which drops the entries that it covers
-//!    from the backlog, unless a follower needs them. The dropped entries are never written a second time. The
-//!    backlog keeps at least its last hard state.
-//! 4. After each half generation, `recycle_journal` flushes every backlog that is 2.5 generations old to its own log, whatever
+//!    from the write buffer, unless a follower needs them. The dropped entries are never written a second time. The
+//!    write buffer keeps at least its last hard state.
+//! 4. After each half generation, `recycle_journal` flushes every write buffer that is 2.5 generations old to its own log, whatever
 //!    the state machine does. So an idle or stuck shard cannot pin the journal, which stays within about three generations.
-//! 5. `write_manifest` then advances the index in the journal's manifest to just before the oldest commit that any backlog needs.
+//! 5. `write_manifest` then advances the index in the journal's manifest to just before the oldest commit that any write buffer needs.
 //!    Only when that manifest is durable are the older segments [renamed for reuse](crate::wal::segments), or deleted if
 //!    there are enough spare ones.
 //!
 //! At every start, [`files::open`](super::files::open) replays the commits after the manifest's index into the own logs.
 //!
-//! Neither a flush nor that replay can be refused, so the disk space for flushing all backlogs is reserved: no snapshot may take
+//! Neither a flush nor that replay can be refused, so the disk space for flushing all write buffers is reserved: no snapshot may take
 //! it, and the shards accept no entries unless it is free.
 
 use std::collections::BTreeMap;
@@ -49,7 +49,7 @@ use crate::wal::manifest;
 use crate::wal::segments::{Done, Job, Keep, Segments};
 use crate::wire::ids::{MemberId, ReplicaId};
 
-/// How many times in a generation the ages of the backlogs are reviewed. The shards form as many groups, whose flushes are
+/// How many times in a generation the ages of the write buffers are reviewed. The shards form as many groups, whose flushes are
 /// announced one review apart.
 const REVIEWS_PER_GENERATION: u64 = 8;
 
@@ -69,7 +69,7 @@ pub(crate) enum LogReport {
     /// The MsgSnap and the checkpoint in its file, or `None` if the file cannot be read. Only the message has
     /// the term and the members.
     Examined(Option<Box<(Message, Checkpoint)>>),
-    /// The backlog will soon be flushed, unless a checkpoint covers it first.
+    /// The write buffer will soon be flushed, unless a checkpoint covers it first.
     FlushIsNear,
     /// The snapshot file of the checkpoint at this index is gone.
     SnapshotIsLost(u64),
@@ -103,16 +103,16 @@ pub(crate) struct ShardLogs<D: Dir> {
     must_list_kept: bool,
     /// The restored part of a backup, until its replicas have been created.
     part: Option<Part>,
-    /// The last commit whose records were added to the backlogs.
+    /// The last commit whose records were added to the write buffers.
     last_commit: CommitPosition,
     /// The index in the journal's manifest. A start would not replay the commits up to it.
     recycled_index: u64,
-    /// The journal's written bytes at the last review of the backlogs, and at the last recycling.
+    /// The journal's written bytes at the last review of the write buffers, and at the last recycling.
     reviewed_at: u64,
     recycled_at: u64,
     /// The shard with which the next check for lost files begins.
     next_file_check: u16,
-    /// The disk space for flushing all backlogs. A commit only raises it, and each review and each tick count it again.
+    /// The disk space for flushing all write buffers. A commit only raises it, and each review and each tick count it again.
     reserved_bytes: u64,
 }
 
@@ -271,7 +271,7 @@ impl<D: Dir> ShardLogs<D> {
         Ok(())
     }
 
-    /// Flushes the backlog of a replica whose directory is to be kept. Returns false if there is no directory.
+    /// Flushes the write buffer of a replica whose directory is to be kept. Returns false if there is no directory.
     fn complete_directory(&mut self, shard: u16) -> Result<bool, Failure> {
         let replica = self.replica_of(shard).expect("only a replica that was created is kept");
         set_aside::mark_unsaved(&self.dir, shard, replica)?;
@@ -372,7 +372,7 @@ impl<D: Dir> ShardLogs<D> {
         self.logs.get(&shard).map_or_else(|| self.damaged[&shard].dir(), OwnLog::dir)
     }
 
-    /// Adds the records of the journal's next commit to the backlogs. Announces flushes and recycles the
+    /// Adds the records of the journal's next commit to the write buffers. Announces flushes and recycles the
     /// journal when that is due.
     pub(crate) fn add_commit(
         &mut self,
@@ -394,9 +394,9 @@ impl<D: Dir> ShardLogs<D> {
                 continue;
             }
             let log = self.log(shard);
-            let former_bytes = log.backlog().flush_bytes();
+            let former_bytes = log.write_buffer().flush_bytes();
             log.add(position, record)?;
-            self.reserved_bytes += log.backlog().flush_bytes().saturating_sub(former_bytes);
+            self.reserved_bytes += log.write_buffer().flush_bytes().saturating_sub(former_bytes);
         }
         self.publish_free_bytes(registry);
 
@@ -413,21 +413,22 @@ impl<D: Dir> ShardLogs<D> {
         Ok(())
     }
 
-    /// Gives the nodes with an old backlog the chance to take a checkpoint before the flush.
+    /// Gives the nodes with an old write buffer the chance to take a checkpoint before the flush.
     fn announce_flushes(&mut self, generation: u64, notify: Notify<'_>) {
         for (&shard, log) in &mut self.logs {
             let stagger = u64::from(shard) % REVIEWS_PER_GENERATION * (generation / REVIEWS_PER_GENERATION);
-            if backlog_age(log, self.last_commit) >= generation + stagger && log.announce_flush() {
+            if write_buffer_age(log, self.last_commit) >= generation + stagger && log.announce_flush() {
                 notify(shard, LogReport::FlushIsNear);
             }
         }
     }
 
-    /// Flushes the backlogs that are 2.5 generations old, and then releases the segments that no backlog needs.
+    /// Flushes the write buffers that are 2.5 generations old, and then releases the segments that no write buffer needs.
     fn recycle_journal(&mut self, generation: u64, notify: Notify<'_>) -> Result<(), Failure> {
         let mut lost = Vec::new();
         for (&shard, log) in &mut self.logs {
-            if backlog_age(log, self.last_commit) >= 5 * generation / 2 && Rule::OldRecordsAreFlushed.holds()
+            if write_buffer_age(log, self.last_commit) >= 5 * generation / 2
+                && Rule::OldRecordsAreFlushed.holds()
             {
                 match log.flush() {
                     Err(_) if is_missing(log) => lost.push(shard),
@@ -481,9 +482,9 @@ impl<D: Dir> ShardLogs<D> {
         self.count_reserved_bytes();
         self.publish_free_bytes(registry);
         if registry.disk().is_full() {
-            // The journal stands still, so the backlogs do not age. Only checkpoints can release their reserved space.
+            // The journal stands still, so the write buffers do not age. Only checkpoints can release their reserved space.
             for (&shard, log) in &mut self.logs {
-                if log.backlog().first_index().is_some() && log.announce_flush() {
+                if log.write_buffer().first_index().is_some() && log.announce_flush() {
                     notify(shard, LogReport::FlushIsNear);
                 }
             }
@@ -516,12 +517,12 @@ impl<D: Dir> ShardLogs<D> {
     }
 
     fn count_reserved_bytes(&mut self) {
-        self.reserved_bytes = self.logs.values().map(|log| log.backlog().flush_bytes()).sum();
+        self.reserved_bytes = self.logs.values().map(|log| log.write_buffer().flush_bytes()).sum();
     }
 
-    /// Reserves the space for the backlogs, and publishes how much of the disk is free beyond that.
+    /// Reserves the space for the write buffers, and publishes how much of the disk is free beyond that.
     fn publish_free_bytes(&self, registry: &ReplicaRegistry) {
-        self.dir.reserve_bytes(if Rule::BacklogKeepsItsRoom.holds() { self.reserved_bytes } else { 0 });
+        self.dir.reserve_bytes(if Rule::WriteBufferKeepsItsRoom.holds() { self.reserved_bytes } else { 0 });
         registry.disk().publish_free_bytes(self.dir.free_bytes().unwrap_or(u64::MAX));
     }
 
@@ -529,15 +530,18 @@ impl<D: Dir> ShardLogs<D> {
         self.logs.get_mut(&shard).expect("only a replica that was created runs")
     }
 
-    /// Replaces the journal's manifest: lists the replicas, and releases the commits that no backlog needs.
+    /// Replaces the journal's manifest: lists the replicas, and releases the commits that no write buffer needs.
     fn write_manifest(&mut self) -> Result<(), Failure> {
-        let oldest_commits = self.logs.values().filter_map(|log| log.backlog().oldest_commit());
+        let oldest_commits = self.logs.values().filter_map(|log| log.write_buffer().oldest_commit());
         let index = match oldest_commits.map(|commit| commit.index).min() {
             Some(first_needed) if Rule::JournalIsRecycledLast.holds() => first_needed - 1,
             _ => self.last_commit.index,
         };
-        assert!(index >= self.recycled_index, "a backlog needs commit {}, which is recycled", index + 1);
-        assert!(index <= self.last_commit.index, "commit {index} is recycled before the backlogs have it");
+        assert!(index >= self.recycled_index, "a write buffer needs commit {}, which is recycled", index + 1);
+        assert!(
+            index <= self.last_commit.index,
+            "commit {index} is recycled before the write buffers have it"
+        );
         self.recycled_index = index;
         let mut marks =
             BTreeMap::from_iter(self.logs.iter().map(|(shard, log)| (u32::from(*shard), log.mark())));
@@ -568,9 +572,9 @@ fn missing() -> Failure {
     Failure::Damaged(format!("{} is missing", manifest::NAME))
 }
 
-/// The bytes that the journal has written since the oldest commit that the backlog needs, or 0 for an empty backlog.
-fn backlog_age<D: Dir>(log: &OwnLog<D>, last_commit: CommitPosition) -> u64 {
-    log.backlog().oldest_commit().map_or(0, |oldest| last_commit.written_bytes - oldest.written_bytes)
+/// The bytes that the journal has written since the oldest commit that the write buffer needs, or 0 for an empty write buffer.
+fn write_buffer_age<D: Dir>(log: &OwnLog<D>, last_commit: CommitPosition) -> u64 {
+    log.write_buffer().oldest_commit().map_or(0, |oldest| last_commit.written_bytes - oldest.written_bytes)
 }
 
 #[cfg(test)]

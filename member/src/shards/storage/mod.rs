@@ -4,7 +4,7 @@
 //! |---|---|
 //! | [`journal`] | gives the records of all shards one fsync |
 //! | [`logs`] | keeps the own logs of all shards, and recycles the journal |
-//! | [`own_log`], [`backlog`], [`damaged_log`] | keep the records of one replica until a checkpoint covers them |
+//! | [`own_log`], [`write_buffer`], [`damaged_log`] | keep the records of one replica until a checkpoint covers them |
 //! | [`disk_tasks`] | has the steps of the two threads that write the journal and the own logs |
 //! | [`files`], [`names`] | open the data directory, and replay the journal |
 //! | [`replica_keys`] | decides which rows of a shared database may be deleted |
@@ -13,7 +13,6 @@
 //! | [`listing`] | lists the log of a replica at a stopped member |
 //! | [`budget`], [`disk_space`] | divide the memory and the disk among the shards |
 
-mod backlog;
 pub(crate) mod budget;
 pub(crate) mod damaged_log;
 pub(crate) mod disk_space;
@@ -33,3 +32,4 @@ mod released_0_7;
 pub(crate) mod replica_keys;
 pub(crate) mod restore;
 pub(crate) mod set_aside;
+mod write_buffer;

@@ -1,17 +1,17 @@
-//! The own log of one replica: its files, and the [`Backlog`] of records that have not reached them yet.
+//! The own log of one replica: its files, and the [`WriteBuffer`] of records that have not reached them yet.
 //!
-//! A checkpoint replaces only the manifest, and drops the entries before it from the backlog. So the segments may have a gap
-//! before the checkpoint, and may end before the checkpoint. [`logs`](super::logs) decides when a backlog is flushed.
+//! A checkpoint replaces only the manifest, and drops the entries before it from the write buffer. So the segments may have a gap
+//! before the checkpoint, and may end before the checkpoint. [`logs`](super::logs) decides when a write buffer is flushed.
 
 use std::mem;
 use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::backlog::Backlog;
 use super::damaged_log::Unfiled;
 use super::journal::{CommitPosition, LogMark, ShardRecord};
 use super::names::{directory_name, inside};
+use super::write_buffer::WriteBuffer;
 use crate::apply::applier::Applier;
 use crate::cluster::open::{create_log, replay};
 use crate::disk::Dir;
@@ -45,8 +45,8 @@ pub(super) struct OwnLog<D: Dir> {
     replica: ReplicaId,
     writer: Writer<D, MemberBase>,
     checkpoint: CheckpointInfo,
-    backlog: Backlog,
-    /// True if the node has been told that the backlog will be flushed soon. A flush, a checkpoint or a
+    write_buffer: WriteBuffer,
+    /// True if the node has been told that the write buffer will be flushed soon. A flush, a checkpoint or a
     /// received snapshot resets it.
     is_flush_announced: bool,
 }
@@ -72,7 +72,7 @@ impl CheckpointInfo {
 pub(super) struct ReplayedRecords {
     /// The last snapshot that the replica has received. It makes all earlier records obsolete.
     installed: Option<Manifest<MemberBase>>,
-    backlog: Backlog,
+    write_buffer: WriteBuffer,
 }
 
 impl ReplayedRecords {
@@ -86,15 +86,15 @@ impl ReplayedRecords {
 
     /// Returns the last snapshot that was received, and all later records as one.
     pub(super) fn into_parts(mut self) -> (Option<Manifest<MemberBase>>, Option<Record>) {
-        (self.installed, self.backlog.take())
+        (self.installed, self.write_buffer.take())
     }
 
     pub(super) fn add(&mut self, ShardRecord { record, installed, .. }: ShardRecord) {
         if let Some(base) = installed.filter(|_| Rule::InstallIsReplayed.holds()) {
             *self = Self { installed: Some(Manifest::new(*base, record.hard_state)), ..Self::default() };
         }
-        // The start flushes this backlog at once, so the position of its commits does not matter.
-        self.backlog.add(CommitPosition::default(), record);
+        // The start flushes this write buffer at once, so the position of its commits does not matter.
+        self.write_buffer.add(CommitPosition::default(), record);
     }
 }
 
@@ -153,7 +153,7 @@ impl<D: Dir> OwnLog<D> {
         dir: D,
         log_bytes: u64,
         mark: LogMark,
-        ReplayedRecords { installed, mut backlog }: ReplayedRecords,
+        ReplayedRecords { installed, mut write_buffer }: ReplayedRecords,
     ) -> Result<(Self, UnopenedReplica<D>), Failure> {
         let log_bytes = own_log_bytes(log_bytes);
         let log = scan::<MemberBase>(&dir, log_bytes)?;
@@ -178,8 +178,8 @@ impl<D: Dir> OwnLog<D> {
             writer.remove_old_files()?;
         }
         // The files have all entries up to their commit index, and committed entries are never replaced.
-        backlog.drop_before(manifest.hard_state.commit + 1);
-        if let Some(mut record) = backlog.take() {
+        write_buffer.drop_before(manifest.hard_state.commit + 1);
+        if let Some(mut record) = write_buffer.take() {
             let last = record.entries.last().map_or_else(|| entries.last(), |entry| entry.index);
             if record.entries.first().is_some_and(|first| first.index > entries.last() + 1)
                 || record.hard_state.commit > last
@@ -222,7 +222,7 @@ impl<D: Dir> OwnLog<D> {
             replica: ReplicaId(replica),
             writer,
             checkpoint,
-            backlog: Backlog::default(),
+            write_buffer: WriteBuffer::default(),
             is_flush_announced: false,
         };
         (log, unopened)
@@ -236,8 +236,8 @@ impl<D: Dir> OwnLog<D> {
         self.replica
     }
 
-    pub(super) const fn backlog(&self) -> &Backlog {
-        &self.backlog
+    pub(super) const fn write_buffer(&self) -> &WriteBuffer {
+        &self.write_buffer
     }
 
     /// How far the files go, for the journal's manifest.
@@ -256,20 +256,20 @@ impl<D: Dir> OwnLog<D> {
         self.writer.segments.usage().kept
     }
 
-    /// Takes a record that is durable in the journal. A received snapshot goes to the files at once, and all else to the backlog.
+    /// Takes a record that is durable in the journal. A received snapshot goes to the files at once, and all else to the write buffer.
     pub(super) fn add(&mut self, commit: CommitPosition, record: ShardRecord) -> Result<(), Failure> {
         let ShardRecord { replica, record, installed, .. } = record;
         assert_eq!(ReplicaId(replica), self.replica, "an own log gets the record of another replica");
         match installed {
             Some(base) => self.install(*base, record.hard_state)?,
-            None => self.backlog.add(commit, record),
+            None => self.write_buffer.add(commit, record),
         }
         Ok(())
     }
 
     fn install(&mut self, base: MemberBase, hard_state: HardState) -> Result<(), Failure> {
         self.checkpoint = CheckpointInfo::of(&base);
-        self.backlog = Backlog::default();
+        self.write_buffer = WriteBuffer::default();
         self.is_flush_announced = false;
         self.writer.install(Manifest::new(base, hard_state))
     }
@@ -278,7 +278,7 @@ impl<D: Dir> OwnLog<D> {
     pub(super) fn into_unfiled(mut self, shard: u16) -> Unfiled {
         let replica = self.replica;
         let wrap = |record| ShardRecord { shard: shard.into(), replica: replica.0, record, installed: None };
-        Unfiled { mark: self.mark(), records: Vec::from_iter(self.backlog.take().map(wrap)) }
+        Unfiled { mark: self.mark(), records: Vec::from_iter(self.write_buffer.take().map(wrap)) }
     }
 
     /// Notes that a flush is near. Returns true if the node does not know that yet, and must be notified.
@@ -286,15 +286,15 @@ impl<D: Dir> OwnLog<D> {
         !mem::replace(&mut self.is_flush_announced, true)
     }
 
-    /// Appends the backlog to the files, and fsyncs them. The replica then needs nothing from the journal.
+    /// Appends the write buffer to the files, and fsyncs them. The replica then needs nothing from the journal.
     pub(super) fn flush(&mut self) -> Result<(), Failure> {
         self.is_flush_announced = false;
-        let Some(commit) = self.backlog.oldest_commit() else { return Ok(()) };
-        let record = self.backlog.take().expect("the backlog has a record");
+        let Some(commit) = self.write_buffer.oldest_commit() else { return Ok(()) };
+        let record = self.write_buffer.take().expect("the write buffer has a record");
         let written = self.writer.write(&record);
         if written.is_err() {
             // The member may go on without this replica, and must then keep its records.
-            self.backlog.add(commit, record);
+            self.write_buffer.add(commit, record);
         }
         Ok(written?)
     }
@@ -316,7 +316,7 @@ impl<D: Dir> OwnLog<D> {
                 let chunks = chunks.div_ceil(shards.into());
                 let chunk_bytes = limits().chunk_bytes;
                 let bytes = (chunks * chunk_bytes).min(FETCHED_CHUNKS_MAX * chunk_bytes / u64::from(shards));
-                let entries = match self.backlog.entries_from(index) {
+                let entries = match self.write_buffer.entries_from(index) {
                     Some(entries) => first_entries(entries, bytes).to_vec(),
                     // The entries are copied, because they are slices of frames that may be much larger.
                     None => first_entries(&self.writer.segments.read_ahead(index, chunks)?, bytes)
@@ -332,19 +332,19 @@ impl<D: Dir> OwnLog<D> {
 
     /// Makes a new checkpoint durable, and drops the entries before it that no follower needs.
     fn truncate(&mut self, base: Box<MemberBase>, keep: Keep) -> Result<Done, Failure> {
-        // If the backlog replaces entries in the files, dropping it would leave the stale entries at or before the checkpoint.
-        let replaces = self.backlog.first_index().is_some_and(|first| first <= self.writer.last_index());
+        // If the write buffer replaces entries in the files, dropping it would leave the stale entries at or before the checkpoint.
+        let replaces = self.write_buffer.first_index().is_some_and(|first| first <= self.writer.last_index());
         if replaces && Rule::ReplacementIsFlushed.holds() {
             self.flush()?;
         }
         self.checkpoint = CheckpointInfo::of(&base);
         self.is_flush_announced = false;
         let next = self.checkpoint.index + 1;
-        self.backlog.drop_before(keep.from.min(next));
+        self.write_buffer.drop_before(keep.from.min(next));
         // The files keep no minimum for followers, because the node's memory has the latest entries.
         let done = self.writer.segments.run(Job::Truncate(base, Keep { bytes_min: 0, ..keep }))?;
-        // If there is a gap between the files and the backlog, the log begins after the gap.
-        let first = self.backlog.first_index().unwrap_or(next);
+        // If there is a gap between the files and the write buffer, the log begins after the gap.
+        let first = self.write_buffer.first_index().unwrap_or(next);
         Ok(if self.writer.last_index() + 1 < first { Done::Truncated(first) } else { done })
     }
 

@@ -1,6 +1,6 @@
 //! Keeps the directory of a former replica that may have the only copy of a write or the only right state.
 //!
-//! The replica's backlog is flushed first, so that the directory needs no journal. Then the directory gets a marker file, and the
+//! The replica's write buffer is flushed first, so that the directory needs no journal. Then the directory gets a marker file, and the
 //! journal's manifest lists the replica as deleted. Then the directory is renamed; after a crash the next start does that. A file
 //! beside the directory keeps its rows in a shared database, until an operator has its [state saved](super::kept_state) there.
 

@@ -13,7 +13,7 @@ use crate::wal::record::{Record, StoredEntry};
 const ENTRY_HEAD_BYTES_MAX: u64 = 32;
 
 #[derive(Default)]
-pub(super) struct Backlog {
+pub(super) struct WriteBuffer {
     /// All records merged into one: the last hard state, and the entries that no later record has replaced.
     record: Record,
     /// Where the journal has the records that are still needed, the oldest first. The last record is always
@@ -30,17 +30,17 @@ struct Source {
     last_index: u64,
 }
 
-impl Backlog {
+impl WriteBuffer {
     pub(super) fn add(&mut self, commit: CommitPosition, record: Record) {
         let is_in_order = self.sources.back().is_none_or(|last| last.commit.index <= commit.index);
-        assert!(is_in_order, "commit {} reaches a backlog after a later one", commit.index);
+        assert!(is_in_order, "commit {} reaches a write buffer after a later one", commit.index);
         let last_index = record.entries.last().map_or(0, |entry| entry.index);
         self.bytes += bytes_of(&record.entries);
         self.record.extend(record);
         self.sources.push_back(Source { commit, last_index });
     }
 
-    /// The first commit that the journal must keep for this backlog.
+    /// The first commit that the journal must keep for this write buffer.
     pub(super) fn oldest_commit(&self) -> Option<CommitPosition> {
         self.sources.front().map(|source| source.commit)
     }
@@ -54,7 +54,7 @@ impl Backlog {
         self.record.entries.first().map(|entry| entry.index)
     }
 
-    /// Returns the entries from `index` on, or `None` if the backlog has no entries or begins after `index`.
+    /// Returns the entries from `index` on, or `None` if the write buffer has no entries or begins after `index`.
     pub(super) fn entries_from(&self, index: u64) -> Option<&[StoredEntry]> {
         let skipped = index.checked_sub(self.first_index()?)?;
         Some(self.record.entries.get(skipped as usize..).unwrap_or_default())
@@ -72,7 +72,7 @@ impl Backlog {
         self.sources.shrink_to(2 * self.sources.len());
     }
 
-    /// Empties the backlog, and returns its records as one.
+    /// Empties the write buffer, and returns its records as one.
     pub(super) fn take(&mut self) -> Option<Record> {
         let Self { record, sources, .. } = mem::take(self);
         (!sources.is_empty()).then_some(record)
@@ -92,51 +92,55 @@ mod tests {
         CommitPosition { index, written_bytes: 100 * index }
     }
 
-    fn oldest(backlog: &Backlog) -> Option<u64> {
-        backlog.oldest_commit().map(|commit| commit.index)
+    fn oldest(write_buffer: &WriteBuffer) -> Option<u64> {
+        write_buffer.oldest_commit().map(|commit| commit.index)
     }
 
     #[test]
     fn a_later_record_replaces_the_hard_state_and_the_entries_from_its_first_one_on() {
-        let mut backlog = Backlog::default();
-        backlog.add(commit(1), record(2, 2..7, 3));
-        backlog.add(commit(2), record(3, 4..6, 4));
-        let merged = backlog.take().expect("the backlog has records");
+        let mut write_buffer = WriteBuffer::default();
+        write_buffer.add(commit(1), record(2, 2..7, 3));
+        write_buffer.add(commit(2), record(3, 4..6, 4));
+        let merged = write_buffer.take().expect("the write buffer has records");
         let terms = Vec::from_iter(merged.entries.iter().map(|entry| (entry.index, entry.term)));
         assert_eq!(terms, [(2, 2), (3, 2), (4, 3), (5, 3)]);
         assert_eq!((merged.hard_state.term, merged.hard_state.commit), (3, 4));
-        assert_eq!((backlog.take(), oldest(&backlog), backlog.flush_bytes()), (None, None, 0));
+        assert_eq!((write_buffer.take(), oldest(&write_buffer), write_buffer.flush_bytes()), (None, None, 0));
     }
 
     #[test]
     fn a_commit_is_released_with_its_last_entry_but_the_last_commit_stays_for_its_hard_state() {
-        let mut backlog = Backlog::default();
-        backlog.add(commit(1), record(2, 2..5, 1));
-        backlog.add(commit(4), record(2, 5..8, 4));
-        backlog.add(commit(9), record(2, 0..0, 7));
-        let full_bytes = backlog.flush_bytes();
+        let mut write_buffer = WriteBuffer::default();
+        write_buffer.add(commit(1), record(2, 2..5, 1));
+        write_buffer.add(commit(4), record(2, 5..8, 4));
+        write_buffer.add(commit(9), record(2, 0..0, 7));
+        let full_bytes = write_buffer.flush_bytes();
         for (before, first, commit) in [(4, Some(4), 1), (5, Some(5), 4), (8, None, 9)] {
-            backlog.drop_before(before);
-            assert_eq!((backlog.first_index(), oldest(&backlog)), (first, Some(commit)), "before {before}");
-            assert!(backlog.flush_bytes() < full_bytes);
+            write_buffer.drop_before(before);
+            assert_eq!(
+                (write_buffer.first_index(), oldest(&write_buffer)),
+                (first, Some(commit)),
+                "before {before}"
+            );
+            assert!(write_buffer.flush_bytes() < full_bytes);
         }
-        assert_eq!(backlog.take(), Some(record(2, 0..0, 7)));
+        assert_eq!(write_buffer.take(), Some(record(2, 0..0, 7)));
     }
 
     #[test]
     fn entries_are_read_only_from_the_first_one_on() {
-        let mut backlog = Backlog::default();
-        assert_eq!(backlog.entries_from(5), None);
-        backlog.add(commit(1), record(2, 5..8, 4));
-        let read = |index| backlog.entries_from(index).map(indexes);
+        let mut write_buffer = WriteBuffer::default();
+        assert_eq!(write_buffer.entries_from(5), None);
+        write_buffer.add(commit(1), record(2, 5..8, 4));
+        let read = |index| write_buffer.entries_from(index).map(indexes);
         assert_eq!([4, 6, 9].map(read), [None, Some(vec![6, 7]), Some(Vec::new())]);
     }
 
     #[test]
-    #[should_panic(expected = "commit 1 reaches a backlog after a later one")]
+    #[should_panic(expected = "commit 1 reaches a write buffer after a later one")]
     fn commits_out_of_order_are_a_bug() {
-        let mut backlog = Backlog::default();
-        backlog.add(commit(2), record(2, 2..3, 1));
-        backlog.add(commit(1), record(2, 3..4, 1));
+        let mut write_buffer = WriteBuffer::default();
+        write_buffer.add(commit(2), record(2, 2..3, 1));
+        write_buffer.add(commit(1), record(2, 3..4, 1));
     }
 }

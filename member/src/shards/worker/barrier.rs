@@ -1,4 +1,4 @@
-//! The write barrier of a shard: how its node meets the contract of [`Driver`](crate::group::ports::Driver) without blocking.
+//! The write barrier of a shard: how its node meets the contract of [`Executor`](crate::group::ports::Executor) without blocking.
 //!
 //! The shards of a worker add their records to one [`JournalQueue`], which goes to the journal as one numbered batch after
 //! each turn. When a node sets a barrier, its [`WriteBarrier`] notes the batch with the node's last record. The node goes
@@ -17,11 +17,11 @@
 //!
 //! An ordinary append sets no barrier, because only its ack must wait. The ack waits beside the queue, where later outputs can
 //! overtake it, and leaves without another turn of the node. There is one such place. While it is taken, the node withholds
-//! further acks itself, until the driver counts their records as durable.
+//! further acks itself, until the executor counts their records as durable.
 //!
 //! # What passes the barrier
 //!
-//! The node reaches the network, the log and the applier only through its driver, and a shard's driver puts every output in here.
+//! The node reaches the network, the log and the applier only through its executor, and a shard's executor puts every output in here.
 //! So the results of writes and reads pass the barrier too: the applier gives them. A shard's `SharedReads` has no queue to the
 //! applier, and returns its confirmed reads to the node. Responses to read rounds are held like other messages.
 //!

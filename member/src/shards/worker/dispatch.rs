@@ -21,7 +21,7 @@ use crate::wire::ids::{MemberId, ReplicaId};
 use crate::wire::relay::RelayRequest;
 use crate::{Failure, Sharded};
 
-/// What a worker needs of its driver. No method waits.
+/// What a worker needs of its executor. No method waits.
 pub(crate) trait WorkerPorts<S: Sharded> {
     /// The id of this member.
     fn member(&self) -> MemberId;

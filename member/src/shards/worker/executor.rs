@@ -1,4 +1,4 @@
-//! The [`Driver`] of a shard's node. It never blocks: records go to the journal's next batch, and outputs to
+//! The [`Executor`] of a shard's node. It never blocks: records go to the journal's next batch, and outputs to
 //! the [`WriteBarrier`].
 
 use std::cell::RefCell;
@@ -19,7 +19,7 @@ use super::traffic::Forward;
 use crate::apply::work::Work;
 use crate::error::catching;
 use crate::group::calls::writes::Forwarded;
-use crate::group::ports::{Driver, Input};
+use crate::group::ports::{Executor, Input};
 use crate::group::status::view::View;
 use crate::group::storage::log::Log;
 use crate::shards::registry::ReplicaRegistry;
@@ -52,10 +52,10 @@ enum Output<S: Sharded> {
     View(Box<View>),
 }
 
-/// A handle to the driver of one replica. The node has one handle for its outputs, and the replica another to release them.
-pub(super) struct ShardDriver<S: Sharded>(Rc<RefCell<DriverState<S>>>);
+/// A handle to the executor of one replica. The node has one handle for its outputs, and the replica another to release them.
+pub(super) struct ShardExecutor<S: Sharded>(Rc<RefCell<ExecutorState<S>>>);
 
-struct DriverState<S: Sharded> {
+struct ExecutorState<S: Sharded> {
     shard: u16,
     replica: ReplicaId,
     barrier: WriteBarrier<Output<S>>,
@@ -75,9 +75,9 @@ struct PeerChange {
     member: Option<MemberId>,
 }
 
-impl<S: Sharded> ShardDriver<S> {
+impl<S: Sharded> ShardExecutor<S> {
     pub(super) fn new(shard: u16, replica: ReplicaId, context: &WorkerContext<S>) -> Self {
-        Self(Rc::new(RefCell::new(DriverState {
+        Self(Rc::new(RefCell::new(ExecutorState {
             shard,
             replica,
             barrier: context.new_barrier(shard, replica),
@@ -90,7 +90,7 @@ impl<S: Sharded> ShardDriver<S> {
     }
 
     /// The handle for the node.
-    pub(super) fn for_node(&self) -> Box<dyn Driver<S>> {
+    pub(super) fn for_node(&self) -> Box<dyn Executor<S>> {
         Box::new(Self(Rc::clone(&self.0)))
     }
 
@@ -183,7 +183,7 @@ impl<S: Sharded> ShardDriver<S> {
     }
 }
 
-impl<S: Sharded> DriverState<S> {
+impl<S: Sharded> ExecutorState<S> {
     fn member_of(&self, replica: ReplicaId) -> Option<MemberId> {
         self.peer_members.get(&replica).copied()
     }
@@ -214,7 +214,7 @@ impl<S: Sharded> DriverState<S> {
     }
 }
 
-impl<S: Sharded> Driver<S> for ShardDriver<S> {
+impl<S: Sharded> Executor<S> for ShardExecutor<S> {
     fn append_with_barrier(&mut self, record: &Record) -> io::Result<()> {
         self.0.borrow_mut().barrier.append_with_barrier(record.clone(), None);
         Ok(())

@@ -7,7 +7,7 @@
 //! | [`context`] | has what the shards of a worker share |
 //! | [`shard_state`] | follows the life cycle of a shard's replica at this member |
 //! | [`running_replica`] | screens the input of a replica's node, and gives the node its share of the resources |
-//! | [`driver`], [`barrier`] | hold a node's outputs until its records are durable |
+//! | [`executor`], [`barrier`] | hold a node's outputs until its records are durable |
 //! | [`dispatch`] | passes the released outputs on |
 //! | [`state_tasks`] | opens the state machines, and keeps their work in order on a pool of threads |
 //! | [`admission`] | lets only a few restores, snapshots and digests run at once |
@@ -17,7 +17,7 @@ pub(crate) mod admission;
 pub(crate) mod barrier;
 pub(crate) mod context;
 pub(crate) mod dispatch;
-mod driver;
+mod executor;
 pub(crate) mod forced_append;
 pub(crate) mod running_replica;
 mod shard_state;

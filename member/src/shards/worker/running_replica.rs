@@ -1,4 +1,4 @@
-//! A replica that runs at this member: its node, its driver, and its share of the member's resources.
+//! A replica that runs at this member: its node, its executor, and its share of the member's resources.
 
 use std::mem;
 use std::sync::{Arc, Mutex};
@@ -9,7 +9,7 @@ use raftring::raftpb::{Message, MessageType};
 
 use super::barrier::LogJob;
 use super::context::WorkerContext;
-use super::driver::ShardDriver;
+use super::executor::ShardExecutor;
 use super::forced_append::forced_append;
 use super::traffic::{Resumed, ShardEvent};
 use crate::apply::progress::Progress;
@@ -37,7 +37,7 @@ pub(crate) struct RunningReplica<S: Sharded> {
     shard: u16,
     id: ReplicaId,
     node: Node<S>,
-    driver: ShardDriver<S>,
+    executor: ShardExecutor<S>,
     /// [`Node::expectation`] after the last turn. `None` if the node needs its next turn, whatever the mail is.
     expectation: Option<Expectation>,
     /// [`Table::is_retired_by_recovery`] for this replica, in the last table.
@@ -65,10 +65,10 @@ impl<S: Sharded> RunningReplica<S> {
         now: Now,
     ) -> Result<Self, Failure> {
         let id = ReplicaId(log.manifest.base.identity.id);
-        let driver = ShardDriver::new(shard, id, context);
+        let executor = ShardExecutor::new(shard, id, context);
         let shared_reads = Arc::default();
         let ports = Ports {
-            driver: driver.for_node(),
+            executor: executor.for_node(),
             shared_reads: Arc::clone(&shared_reads),
             progress: Arc::clone(&progress),
             meter: Arc::clone(context.registry().meter()),
@@ -80,7 +80,7 @@ impl<S: Sharded> RunningReplica<S> {
         Ok(Self {
             shard,
             id,
-            driver,
+            executor,
             expectation: None,
             is_retired_by_recovery: false,
             shared_reads,
@@ -106,12 +106,12 @@ impl<S: Sharded> RunningReplica<S> {
 
     /// True once the node has stopped, and all its outputs have left.
     pub(super) fn has_stopped(&self) -> bool {
-        self.node.has_stopped() && !self.driver.holds_outputs()
+        self.node.has_stopped() && !self.executor.holds_outputs()
     }
 
     /// The replica of this shard that another member has.
     pub(super) fn replica_at(&self, member: MemberId) -> Option<ReplicaId> {
-        self.driver.replica_at(member)
+        self.executor.replica_at(member)
     }
 
     /// Passes the node its row of the table. Returns false if there is no row yet.
@@ -124,7 +124,7 @@ impl<S: Sharded> RunningReplica<S> {
             self.progress.checks.follow_table(self.id, row.judged_at, differences, is_upheld);
         }
         for replica in &row.replicas {
-            self.driver.add_peer(replica.id, replica.home);
+            self.executor.add_peer(replica.id, replica.home);
         }
         self.relay_server
             .keep_only(|member| table.members.contains(member) || table.leaving.contains(member));
@@ -153,7 +153,7 @@ impl<S: Sharded> RunningReplica<S> {
 
     /// The member with the leader that the node knows. `member_id` is the id of this member.
     pub(crate) fn route_to_leader(&self, member_id: MemberId) -> Option<Route> {
-        let member = if self.is_leader() { member_id } else { self.driver.member_of(self.leader())? };
+        let member = if self.is_leader() { member_id } else { self.executor.member_of(self.leader())? };
         Some(Route::new(self.node.term(), member))
     }
 
@@ -162,7 +162,7 @@ impl<S: Sharded> RunningReplica<S> {
         // A write that is relayed to this node queues behind the earlier writes. But the node may not know yet that it was deposed.
         let goes_to_this_node =
             self.is_leader() && (term <= self.node.term() || !Rule::DeposedLeaderHoldsRelay.holds());
-        self.node.has_writes() && !goes_to_this_node || self.driver.holds_forward()
+        self.node.has_writes() && !goes_to_this_node || self.executor.holds_forward()
     }
 
     /// Passes the calls of a relayed batch to the node, if the node leads in the term of the batch.
@@ -186,7 +186,7 @@ impl<S: Sharded> RunningReplica<S> {
             ShardEvent::Messages(member, messages) => self.receive(member, messages, mail, context, now),
             ShardEvent::ForwardRequest { member, from, body, respond } => {
                 // A member may forward only the batches of its own replica.
-                if self.driver.member_of(from) == Some(member) {
+                if self.executor.member_of(from) == Some(member) {
                     mail.tasks.push(Input::Batch { from: from.0, body, respond });
                 }
             }
@@ -209,7 +209,7 @@ impl<S: Sharded> RunningReplica<S> {
                 if let Some(examined) = examined {
                     let (message, checkpoint) = *examined;
                     mail.messages.push(message);
-                    self.driver.add_received_snapshot(checkpoint);
+                    self.executor.add_received_snapshot(checkpoint);
                 }
             }
             _ => unreachable!("the shard's state handles the other events"),
@@ -269,11 +269,11 @@ impl<S: Sharded> RunningReplica<S> {
             MessageType::MsgPreVote | MessageType::MsgVote | MessageType::MsgHeartbeat
         );
         if needs_response
-            && self.driver.member_of(from).is_none()
+            && self.executor.member_of(from).is_none()
             && !self.node.membership().removed.contains(&from.0)
             && Rule::SenderIsLearned.holds()
         {
-            self.driver.add_unknown_peer(from, member);
+            self.executor.add_unknown_peer(from, member);
         }
     }
 
@@ -293,7 +293,7 @@ impl<S: Sharded> RunningReplica<S> {
         let Some(responses) = lock(&self.shared_reads).receive(message, now.elapsed) else {
             return false;
         };
-        self.driver.hold_messages(responses);
+        self.executor.hold_messages(responses);
         // The reads that the message has confirmed reach the applier only through the node.
         if message.is(MessageType::MsgHeartbeatResp) && Rule::ReadRoundGetsItsTurn.holds() {
             self.expectation = None;
@@ -314,10 +314,10 @@ impl<S: Sharded> RunningReplica<S> {
         if needs_turn {
             self.turn_node(mail, context, now, has_ticked)?;
         }
-        self.driver.release(context, &mut mail.tasks);
+        self.executor.release(context, &mut mail.tasks);
         if needs_turn {
-            if !self.driver.holds_outputs() {
-                self.driver.hold_acks(self.node.take_acks());
+            if !self.executor.holds_outputs() {
+                self.executor.hold_acks(self.node.take_acks());
             }
             self.expectation = Some(self.node.expectation());
         }
@@ -376,7 +376,7 @@ impl<S: Sharded> RunningReplica<S> {
     /// Nothing watches the state machine of a closed replica, so one that may hang stays open until that is decided.
     pub(super) fn prepare_to_close(&mut self) -> bool {
         let is_watched = self.node.may_state_hang() && Rule::DroppedReplicaShowsHang.holds();
-        self.node.give_up_calls() && !self.driver.holds_outputs() && !is_watched
+        self.node.give_up_calls() && !self.executor.holds_outputs() && !is_watched
     }
 
     /// Returns the replica's share to the member's budget.

@@ -89,7 +89,7 @@ fn shards_that_hang_share_one_budget() {
 #[test]
 #[ignore = "long"]
 fn members_that_fill_their_disks_refuse_writes_and_still_serve_reads_and_restart() {
-    assert_may_need(Rule::BacklogKeepsItsRoom, |world| {
+    assert_may_need(Rule::WriteBufferKeepsItsRoom, |world| {
         for at in 0..3 {
             world.machines[at].crowd(8 * LOG_BYTES, FOR_EVER);
             // A state that does not sync needs snapshots.

@@ -13,7 +13,7 @@ use crate::sim::world::SECOND;
 use crate::wire::ids::MemberId;
 use crate::{Error, Pending, Refusal};
 
-/// A removal waits for the replica moves, and a recovery for its witnesses.
+/// A removal waits for the replica moves, and a recovery for its monitors.
 const CALL_TIME_MAX: u64 = 60 * SECOND;
 
 /// No random suspension is longer, unless a clock has jumped.

@@ -1,7 +1,7 @@
 //! The history alone tells when each shard could take writes.
 //!
 //! Members die and return at random, also a majority of them, and one of them may be cut off instead. One member always runs,
-//! because an outage needs a witness. A reader of the events is compared with the writes that have succeeded.
+//! because an outage needs a member that sees it. A reader of the events is compared with the writes that have succeeded.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

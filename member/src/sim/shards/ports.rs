@@ -22,7 +22,7 @@ use crate::group::ports::Input;
 use crate::group::time::Now;
 use crate::shards::control::supervisor::SupervisorPorts;
 use crate::shards::health::failed_dials::Probes;
-use crate::shards::health::witness::Connectivity;
+use crate::shards::health::monitor::Connectivity;
 use crate::shards::storage::disk_tasks::{LogPorts, LogTask};
 use crate::shards::storage::journal::ShardRecord;
 use crate::shards::storage::own_log::UnopenedReplica;

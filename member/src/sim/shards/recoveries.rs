@@ -19,7 +19,7 @@ use crate::{Error, MoveObstacle, Refusal};
 
 const SEVEN: Shape = Shape { machines: 7, initial: 7, ..Shape::SPREAD };
 
-/// Longer than any witness needs to call a member silent.
+/// Longer than any monitor needs to call a member silent.
 pub(super) const LONG_OUTAGE: u64 = 10 * SECOND;
 
 /// With this many free bytes a member runs, and takes no entries.
@@ -57,18 +57,18 @@ fn has_set_aside(world: &World<'_>, at: usize) -> bool {
 #[ignore = "long"]
 fn a_member_that_is_cut_off_from_two_replicas_names_who_reaches_them() {
     for cut in [Cut::Drops, Cut::Refuses] {
-        assert_needs(&[Rule::AllWitnessesAreAsked], Shape::SPREAD, |world| {
-            let ([asked, one, other], witnesses) = hold_placement(world)?;
-            world.lead_root(witnesses[0])?;
+        assert_needs(&[Rule::AllMonitorsAreAsked], Shape::SPREAD, |world| {
+            let ([asked, one, other], monitors) = hold_placement(world)?;
+            world.lead_root(monitors[0])?;
             separate(world, &[asked], &[one, other], cut);
             world.run_for(LONG_OUTAGE)?;
-            let names_witnesses = |refusal: &Refusal| {
+            let names_monitors = |refusal: &Refusal| {
                 let Refusal::StillReached(sightings) = refusal else { return false };
                 sightings.len() == 2
-                    && sightings.iter().all(|(_, by)| witnesses.iter().any(|at| URLS[*at] == by))
+                    && sightings.iter().all(|(_, by)| monitors.iter().any(|at| URLS[*at] == by))
             };
-            expect_refusal(&world.recover(asked, 0)?, names_witnesses)?;
-            expect_refusal(&world.declare_lost(asked, &[one, other])?, names_witnesses)?;
+            expect_refusal(&world.recover(asked, 0)?, names_monitors)?;
+            expect_refusal(&world.declare_lost(asked, &[one, other])?, names_monitors)?;
             world.repair()
         });
     }
@@ -96,7 +96,7 @@ fn the_larger_side_of_a_partition_does_not_recover_a_shard_of_the_other() {
 #[test]
 #[ignore = "long"]
 fn members_behind_a_refusing_firewall_are_not_lost_while_the_operator_reaches_them() {
-    assert_needs(&[Rule::OperatorIsWitness], Shape::SPREAD, |world| {
+    assert_needs(&[Rule::OperatorIsMonitor], Shape::SPREAD, |world| {
         let ([asked, one, other], mut side) = hold_placement(world)?;
         side.push(asked);
         separate(world, &side, &[one, other], Cut::Refuses);
@@ -112,7 +112,7 @@ fn members_behind_a_refusing_firewall_are_not_lost_while_the_operator_reaches_th
 #[test]
 #[ignore = "long"]
 fn a_member_that_hears_only_the_leader_of_the_root_group_decides_nothing() {
-    assert_needs(&[Rule::WitnessesAreMajority], SEVEN, |world| {
+    assert_needs(&[Rule::MonitorsAreMajority], SEVEN, |world| {
         let ([asked, one, other], others) = hold_placement(world)?;
         let leader = others[0];
         let unasked = &others[1..];

@@ -10,7 +10,7 @@ use super::rows::MOVED;
 use super::run::Shape;
 use super::state::ShardList;
 use crate::apply::checks::Verdict;
-use crate::apply::tally::{Ruling, Witness, doubted_sources, tally};
+use crate::apply::tally::{Ruling, Sample, doubted_sources, tally};
 use crate::disk::Dir as _;
 use crate::limits::Limits;
 use crate::rules::Rule;
@@ -261,38 +261,38 @@ impl World<'_> {
         self.run_for(CHECK_TIME)?;
 
         let mut compared = Vec::new();
-        let mut witnesses = Vec::new();
+        let mut samples = Vec::new();
         for ((at, (id, progress)), source) in replicas.into_iter().zip(sources) {
             let has_applied = progress.write_index() >= index && progress.checks.marks().source == source;
             let Some(flaw) = self.flaw_at(at).filter(|_| has_applied && Some(at) != missed) else { continue };
             let is_marked = progress.checks.difference().is_some();
-            witnesses.push(Witness { id: Some(id.0), digest: flaw.to_string(), is_marked, source });
+            samples.push(Sample { id: Some(id.0), digest: flaw.to_string(), is_marked, source });
             compared.push(progress);
         }
-        let is_complete = witnesses.len() >= self.homes_of(0).len() && self.stopped_members().is_empty();
-        let rulings = tally(&witnesses, is_complete);
-        self.print(format_args!("a check finds {witnesses:?}: {rulings:?}"));
-        for ((progress, witness), ruling) in compared.iter().zip(&witnesses).zip(&rulings) {
-            if let Some(source) = witness.source.filter(|_| ruling.is_vouched) {
+        let is_complete = samples.len() >= self.homes_of(0).len() && self.stopped_members().is_empty();
+        let rulings = tally(&samples, is_complete);
+        self.print(format_args!("a check finds {samples:?}: {rulings:?}"));
+        for ((progress, sample), ruling) in compared.iter().zip(&samples).zip(&rulings) {
+            if let Some(source) = sample.source.filter(|_| ruling.is_vouched) {
                 progress.checks.vouch(ReplicaId(source));
             }
         }
-        let different = doubted_sources(&witnesses, &rulings).into_iter().map(ReplicaId).collect();
+        let different = doubted_sources(&samples, &rulings).into_iter().map(ReplicaId).collect();
         let verdict = Verdict { index, different, equal: Vec::new() };
-        self.store_verdict(verdict, &Vec::from_iter(witnesses.into_iter().zip(rulings)))
+        self.store_verdict(verdict, &Vec::from_iter(samples.into_iter().zip(rulings)))
     }
 
     /// Adds the compared replicas to the verdict.
-    fn store_verdict(&mut self, mut verdict: Verdict, replicas: &[(Witness, Ruling)]) -> Result<(), Broken> {
-        let changes = |(witness, ruling): &(Witness, Ruling)| {
-            ruling.is_cleared || ruling.is_outvoted && !witness.is_marked
+    fn store_verdict(&mut self, mut verdict: Verdict, replicas: &[(Sample, Ruling)]) -> Result<(), Broken> {
+        let changes = |(sample, ruling): &(Sample, Ruling)| {
+            ruling.is_cleared || ruling.is_outvoted && !sample.is_marked
         };
         if !replicas.iter().any(changes) {
             return Ok(());
         }
-        for (witness, ruling) in replicas.iter().filter(|it| !it.0.is_marked || changes(it)) {
+        for (sample, ruling) in replicas.iter().filter(|it| !it.0.is_marked || changes(it)) {
             let list = if ruling.is_outvoted { &mut verdict.different } else { &mut verdict.equal };
-            list.extend(witness.id.map(ReplicaId));
+            list.extend(sample.id.map(ReplicaId));
         }
         let caller = self.random_machine();
         let call = self.edit(caller, move |reply| Edit::Judge(Judgment::new(0, verdict), reply));
@@ -339,7 +339,7 @@ fn the_right_state_outlasts_any_verdict_and_choice() {
 /// Each rule with a seed that notices it.
 const RULES: [(Rule, u64); 5] = [
     (Rule::DifferentStateIsNotReplaced, 27),
-    (Rule::CopyIsNoWitness, 18),
+    (Rule::CopyIsNoEvidence, 18),
     (Rule::SourceSharesDoubt, 650),
     (Rule::DoubtedReplicaIsKept, 6),
     (Rule::ReplacedStateIsNotChosen, 3137),

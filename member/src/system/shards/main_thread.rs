@@ -18,7 +18,7 @@ use crate::group::calls::submitter::Submitter;
 use crate::group::time::Now;
 use crate::shards::control::supervisor::{Supervisor, SupervisorPorts};
 use crate::shards::health::failed_dials::Probes;
-use crate::shards::health::witness::Connectivity;
+use crate::shards::health::monitor::Connectivity;
 use crate::shards::root_state::Root;
 use crate::shards::router::Signal;
 use crate::shards::storage::disk_tasks::LogTask;

@@ -5,6 +5,7 @@ use std::mem::take;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use crate::data_path::sampler::Sampler;
 use crate::metrics::{Compressed, FlushCounts, Follower, Metrics, PeerMetrics, Stage, Stages};
 use crate::proto::codec::StreamKind;
 use crate::proto::compression::Sizes;
@@ -12,7 +13,6 @@ use crate::proto::stats::FollowerStats;
 use crate::proto::stream::Flushed;
 use crate::raftpb::MessageClass;
 use crate::runtime::clock;
-use crate::shared::sampler::Sampler;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Meters {

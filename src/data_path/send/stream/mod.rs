@@ -1,5 +1,4 @@
-//! The sending half of one stream, shared by all threads: a queue that feeds an encoder with a socket. See
-//! `docs/internals/architecture.md`.
+//! The send half of one stream, shared by all threads: a queue that feeds an encoder with a socket.
 //!
 //! The stream's counters live under the encoder's lock and are published every 100 ms, so a message touches no shared
 //! counter.
@@ -10,8 +9,8 @@ use std::sync::atomic::{AtomicBool, AtomicU8, AtomicUsize, Ordering};
 use std::time::Instant;
 
 pub(crate) use self::state::SendState;
-use super::account::Account;
-use super::stats::LinkStats;
+use crate::data_path::send::account::Account;
+use crate::data_path::stats::LinkStats;
 use crate::event::DropReason;
 use crate::net::stream_socket::StreamSocket;
 use crate::proto::frame::{Frame, FrameRef};
@@ -30,7 +29,7 @@ mod state;
 /// application code may run while it is held.
 pub(crate) const RUN_MESSAGES_MAX: usize = 64;
 
-/// The sending half of one stream.
+/// The send half of one stream.
 #[derive(Debug)]
 pub(crate) struct StreamSender {
     pub(crate) queue: SendQueue<Frame>,
@@ -148,7 +147,7 @@ impl StreamSender {
         if self.carries(needed) { Ok(()) } else { Err(otherwise) }
     }
 
-    /// Looks at the connection once, so that one which has just closed does not seem to be of the wrong kind.
+    /// Reads the connection's state once, so that one which has just closed does not seem to be of the wrong kind.
     #[inline]
     fn check_takes_bytes(&self) -> Result<(), DropReason> {
         let awaits_link = self.awaits_link();

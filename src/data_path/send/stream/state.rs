@@ -10,6 +10,8 @@ use std::time::Instant;
 use super::Remaining;
 use super::meter::{Meter, Meters};
 use crate::buf::{Chain, Pool, drop_catching_panics};
+use crate::data_path::send::account::Account;
+use crate::data_path::send::drop_policy::drain;
 use crate::net::stream_socket::{StreamSocket, fits_direct_send};
 use crate::proto::frame::Frame;
 use crate::proto::stream::policy::{Batch, CATCH_UP_WRITES_MAX, SendRate, Sender, Way, Write, WritePolicy};
@@ -18,8 +20,6 @@ use crate::raftpb::ClassCounts;
 use crate::rules::Rule;
 use crate::runtime::clock;
 use crate::runtime::driver::prefetch;
-use crate::shared::account::Account;
-use crate::shared::drop_policy::drain;
 use crate::sync::SendQueue;
 
 /// The memory of a burst is freed after this many ticks. Not sooner, because the next burst may follow at once.

@@ -8,11 +8,11 @@ use super::{
     RUN_BYTES, RUN_MESSAGE_BYTES, SKIPPED, integers, size_at,
 };
 use crate::id::{GroupId, MemberId};
+use crate::proto::backpressure::credit;
 use crate::proto::codec::append::AppendHead;
 use crate::proto::codec::stream::Decoding;
 use crate::proto::codec::{Batch, DecodeError, Decoded, FrameLimits, StreamKind};
 use crate::proto::compression::BODY_BYTES_MAX;
-use crate::proto::link::credit;
 use crate::raftpb::Entry;
 
 /// A frame may exceed `FrameLimits::frame_bytes_max` by the framing around its messages.

@@ -185,7 +185,7 @@ fn every_durable_entry_survives_a_power_cut_at_any_stage_of_the_recycling() {
 }
 
 #[test]
-fn a_commit_that_never_reached_the_backlogs_survives_a_later_manifest() {
+fn a_commit_that_never_reached_the_write_buffers_survives_a_later_manifest() {
     let mut storage = Storage::new(&[1]);
     storage.commit(1, 1, record(TERM, 2..4, 1));
     storage.create(2, 1);
@@ -223,7 +223,7 @@ fn the_records_of_a_deleted_replica_never_reach_its_successor() {
     let restarted = storage.after_power_cut(0);
     assert_eq!((restarted.last_flushed(1), &restarted.logs.deleted), (1, &[(1, 1)].into()));
     storage.add_commit(late);
-    assert!(storage.logs.logs[&1].backlog().oldest_commit().is_none());
+    assert!(storage.logs.logs[&1].write_buffer().oldest_commit().is_none());
 }
 
 #[test]

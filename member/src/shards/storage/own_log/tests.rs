@@ -76,7 +76,7 @@ fn records_reach_the_files_only_with_a_flush() {
     add(&mut log, record(2, 2..5, 3));
     assert_eq!((log.bytes(), log.read_last_entry()), (0, Some((1, 1))));
     flush(&mut log);
-    assert!(log.backlog().oldest_commit().is_none());
+    assert!(log.write_buffer().oldest_commit().is_none());
     let replica = reopen(&dir, log.mark(), &[]).expect("the log is intact");
     assert_eq!((terms(&replica), replica.manifest.hard_state.commit), (vec![2, 2, 2], 3));
 }
@@ -115,7 +115,7 @@ fn the_entries_before_a_checkpoint_are_never_written() {
     let mut log = create(&dir);
     add(&mut log, record(2, 2..10, 8));
     assert_eq!(checkpoint(&mut log, 7, 2, u64::MAX), 8);
-    assert_eq!((log.bytes(), log.backlog().first_index()), (0, Some(8)));
+    assert_eq!((log.bytes(), log.write_buffer().first_index()), (0, Some(8)));
     flush(&mut log);
     let replica = reopen(&dir, log.mark(), &[]).expect("the log is intact");
     assert_eq!((replica.entries.first(), replica.entries.last()), (8, 9));
@@ -131,7 +131,7 @@ fn a_checkpoint_keeps_the_entries_that_a_follower_needs() {
 }
 
 #[test]
-fn a_read_takes_old_entries_from_the_files_and_new_ones_from_the_backlog() {
+fn a_read_takes_old_entries_from_the_files_and_new_ones_from_the_write_buffer() {
     let mut log = create(&SimDir::default());
     add(&mut log, record(2, 2..5, 4));
     flush(&mut log);
@@ -164,7 +164,7 @@ fn a_received_snapshot_replaces_the_log_and_makes_an_earlier_checkpoint_obsolete
     let mut log = create(&SimDir::default());
     add(&mut log, record(2, 2..5, 4));
     log.add(CommitPosition::default(), installed(50, 3)).expect("the disk works");
-    assert!(log.backlog().oldest_commit().is_none());
+    assert!(log.write_buffer().oldest_commit().is_none());
     checkpoint(&mut log, 4, 2, u64::MAX);
     assert_eq!((log.mark().checkpoint, log.read_last_entry()), (50, Some((3, 50))));
 }

@@ -1,0 +1,26 @@
+//! Backpressure: what happens while the application does not take its messages, from the receiver back to the sender.
+//!
+//! ```text
+//!   application <-- waiting list <-- socket <== TCP window, credit <== socket <-- encoder <-- send queue <-- sender
+//! ```
+//!
+//! | step | rule | its file |
+//! |---|---|---|
+//! | 1 | A message that its destination does not take stays in a waiting list, and is offered again. | `waiting.rs` has the lists |
+//! | 2 | A full waiting list drops its least important message. An engine's lists drop none. | `arrivals.rs` is one list |
+//! | 3 | While appends or bulk messages wait, their stream is not read, so the TCP window closes. | `hold.rs` says for how long |
+//! | 4 | An engine's urgent link is always read, so its sender stops when its credit is spent. | `credit.rs` |
+//! | 5 | The sender's encoder fills while a write is pending, and later messages stay in the send queue. | `proto/stream/writer.rs` |
+//! | 6 | A full send queue refuses the new message. Less important classes may fill only a share of it. | `data_path/send/drop_policy.rs` |
+//! | 7 | Raft learns that the peer is unreachable. An engine gets `SendError::Full`, and later `Input::Room`. | `data_path/send/drops.rs` |
+//!
+//! `MessageClass::importance` ranks the classes for steps 2 and 6, and `sync/rank.rs` has their shares. `peer/offers.rs` runs the
+//! offers on the core. With `Inputs` the destination is the input queue (`inputs/queue.rs`), which has limits of its own.
+
+#[doc(hidden)]
+pub mod arrivals;
+#[cfg_attr(not(feature = "io"), allow(dead_code, reason = "only the transport grants credits"))]
+pub(crate) mod credit;
+pub(super) mod hold;
+#[cfg(feature = "io")]
+pub(crate) mod waiting;
