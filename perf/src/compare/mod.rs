@@ -72,6 +72,14 @@ fn compare(args: &CompareArgs, progress: &Progress) -> Result<()> {
     bail!("{}:\n{}{end}", saved::invalid(failures.len()), by_cause(&failures))
 }
 
+/// Returns the order in which `systems` run in this round. Each round starts with the next system.
+#[must_use]
+pub fn interleave<S>(round: usize, mut systems: Vec<S>) -> Vec<S> {
+    let first = round.checked_rem(systems.len()).unwrap_or(0);
+    systems.rotate_left(first);
+    systems
+}
+
 /// A run that failed.
 struct Failure {
     program: String,
@@ -169,9 +177,7 @@ impl<'a> Comparison<'a> {
                 if self.args.load.is_empty() && suite::is_cost_probe(&self.cases[case].name, names) {
                     players.retain(|program| self.programs[*program].name == self.baseline());
                 }
-                let first = round % players.len();
-                players.rotate_left(first);
-                turns.extend(players.into_iter().map(|program| (round, case, program)));
+                turns.extend(interleave(round, players).into_iter().map(|program| (round, case, program)));
             }
             if round == 0 || self.is_overview() && round % 2 == 0 || self.args.suite == Suite::Goals {
                 turns.extend((0..self.floors).map(|case| (round, case, 0)));

@@ -1,5 +1,9 @@
 //! Several runs as one figure.
 
+use std::fmt;
+
+use super::ratio::digits;
+
 /// The median of several runs with minimum and maximum.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Spread {
@@ -24,6 +28,14 @@ impl Spread {
     }
 }
 
+/// The median is followed by the range if there are several runs, as in `162 [141..183]`.
+impl fmt::Display for Spread {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let [median, min, max] = [self.median, self.min, self.max].map(digits);
+        f.pad(&if self.runs > 1 { format!("{median} [{min}..{max}]") } else { median })
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -36,5 +48,11 @@ mod tests {
             Some(Spread { median: 3.0, min: 1.0, max: 9.0, runs: 3 })
         );
         assert_eq!(Spread::of(vec![4.0, 2.0]), Some(Spread { median: 3.0, min: 2.0, max: 4.0, runs: 2 }));
+    }
+
+    #[test]
+    fn only_several_runs_have_a_range() {
+        let show = |values: &[f64]| Spread::of(values.to_vec()).expect("it has runs").to_string();
+        assert_eq!([show(&[0.5, 1234.0, 20.0]), show(&[0.5])], ["20.0 [0.50..1234]", "0.50"]);
     }
 }
