@@ -9,11 +9,14 @@ mod on_raftring;
 mod on_tcp;
 mod responder;
 
-use std::process::{Command, Stdio};
-use std::{array, env};
+use std::env;
+use std::process::Command;
 
-use anyhow::{Context as _, Result, ensure};
-use clap::{Parser, ValueEnum};
+use anyhow::{Context as _, Result};
+use clap::Parser;
+use raftring_engines::process::{self, Process};
+use raftring_engines::table::{self, Figures};
+use raftring_perf::affinity;
 
 use crate::meter::{FIGURES, Meter};
 
@@ -34,19 +37,18 @@ echo \"$0\" >/sys/class/net/near/queues/rx-0/rps_cpus
 ulimit -n 4096
 exec \"$@\"";
 
-#[derive(Clone, Copy, Debug, PartialEq, ValueEnum)]
-enum Leader {
-    /// A reader task and a writer task on tokio for each follower.
-    Tokio,
-    /// One thread that polls, with fixed frames and no runtime.
-    Floor,
-    Core,
-    Inputs,
-    TokioInputs,
-}
+type Lead = fn(&'static Meter) -> Result<()>;
 
+const LEADERS: [(&str, Lead); 5] = [
+    ("Tokio", on_tcp::lead_on_tokio),
+    ("Floor", on_tcp::lead_on_floor),
+    ("Core", on_raftring::lead_on_core),
+    ("Inputs", on_raftring::lead_on_thread),
+    ("TokioInputs", on_raftring::lead_on_tokio),
+];
+
+/// Measures a leader's quorum latency with followers that cost it nothing
 #[derive(Parser)]
-#[command(about)]
 struct Arguments {
     /// The number of followers
     #[arg(long, default_value_t = 63, value_parser = clap::value_parser!(u16).range(1..=255))]
@@ -60,67 +62,35 @@ struct Arguments {
     /// Let the kernel process the acks on the leader's CPU. A busy leader needs this, or the followers' CPU is the limit
     #[arg(long)]
     steer_acks: bool,
-    #[arg(long, hide = true)]
-    leader: Option<Leader>,
 }
 
-fn lead(leader: Leader, arguments: &Arguments) -> Result<()> {
+fn lead(leader: &str, arguments: &Arguments) -> Result<()> {
+    let (_, lead) = LEADERS.iter().find(|(name, _)| *name == leader).context("an unknown leader")?;
     let meter = Meter::start(arguments.followers.into(), arguments.rate);
     responder::start(meter)?;
-    meter::pin(meter::LEADER_CPU)?;
-    let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build();
-    match leader {
-        Leader::Tokio => {
-            let tasks = tokio::task::LocalSet::new();
-            tasks.block_on(&runtime()?, tasks.spawn_local(on_tcp::lead_on_tokio(meter)))?
-        }
-        Leader::Floor => on_tcp::lead_on_floor(meter),
-        Leader::Core => on_raftring::lead_on_core(meter),
-        Leader::Inputs => on_raftring::lead_on_thread(meter),
-        Leader::TokioInputs => {
-            runtime()?.block_on(async { tokio::spawn(on_raftring::lead_in_task(meter)).await? })
-        }
-    }
+    affinity::pin(meter::LEADER_CPU)?;
+    lead(meter)
 }
 
-fn run(leader: Leader, arguments: &Arguments) -> Result<Vec<f64>> {
+fn measure(leader: &str, arguments: &Arguments) -> Result<Figures> {
     let cpu_mask = u8::from(arguments.steer_acks) << meter::LEADER_CPU;
-    let output = Command::new("unshare")
-        .args(["--net", "--mount", "sh", "-ec", SET_UP, &cpu_mask.to_string()])
-        .arg(env::current_exe()?)
-        .args(env::args().skip(1))
-        .args(["--leader", leader.to_possible_value().context("a leader has no name")?.get_name()])
-        .stderr(Stdio::inherit())
-        .output()
-        .context("unshare does not start")?;
-    ensure!(output.status.success(), "{leader:?} has failed: the benchmark needs root, `ip` and two CPUs");
-    Ok(String::from_utf8(output.stdout)?.split_whitespace().map(str::parse).collect::<Result<_, _>>()?)
-}
-
-/// The median, the lowest and the highest value.
-fn spread(values: impl Iterator<Item = f64>) -> [f64; 3] {
-    let mut values = Vec::from_iter(values);
-    values.sort_by(f64::total_cmp);
-    [values.len() / 2, 0, values.len() - 1].map(|at| values[at])
+    let mut command = Command::new("unshare");
+    command.args(["--net", "--mount", "sh", "-ec", SET_UP, &cpu_mask.to_string()]);
+    command.arg(env::current_exe()?).args(env::args().skip(1));
+    let values: Vec<f64> = Process::start(&mut command, &leader)?
+        .receive()
+        .context("the benchmark needs root, `ip` and two CPUs")?;
+    Ok(FIGURES.into_iter().zip(values).collect())
 }
 
 fn main() -> Result<()> {
     let arguments = Arguments::parse();
-    if let Some(leader) = arguments.leader {
-        return lead(leader, &arguments);
+    if let Some(leader) = process::task::<String>()? {
+        return lead(&leader, &arguments);
     }
-    let leaders = Leader::value_variants();
-    let mut rounds = Vec::new();
-    for _ in 0..arguments.rounds {
-        rounds.push(leaders.iter().map(|leader| run(*leader, &arguments)).collect::<Result<Vec<_>>>()?);
-    }
-    println!("{:12}{}   p50, of tokio in the same round", "", FIGURES.map(|it| format!("{it:>18}")).concat());
-    for (at, leader) in leaders.iter().enumerate() {
-        let medians: [_; FIGURES.len()] = array::from_fn(|figure| {
-            format!("{:18.0}", spread(rounds.iter().map(|round| round[at][figure]))[0])
-        });
-        let [ratio, lowest, highest] = spread(rounds.iter().map(|round| round[at][0] / round[0][0]));
-        println!("{:12}{}   {ratio:.2} ({lowest:.2}-{highest:.2})", format!("{leader:?}"), medians.concat());
-    }
-    Ok(())
+    let Arguments { followers, rate, rounds, .. } = arguments;
+    table::print_notes(rounds.into());
+    let title = format!("{followers} followers, {rate} proposals/s");
+    let pairs = LEADERS.map(|(name, _)| (name, "Tokio"));
+    table::compare(&title, rounds.into(), &LEADERS, &pairs[1..], |(leader, _)| measure(leader, &arguments))
 }

@@ -5,8 +5,8 @@ use std::sync::{Mutex, MutexGuard, OnceLock};
 use std::time::{Duration, Instant};
 use std::{mem, process};
 
-use anyhow::Result;
-use rustix::thread::{CpuSet, sched_setaffinity};
+use raftring_engines::latency::percentiles_us;
+use raftring_engines::process::respond;
 use rustix::time::{ClockId, clock_gettime};
 
 pub(crate) const LEADER_CPU: usize = 0;
@@ -14,7 +14,7 @@ pub(crate) const FOLLOWERS_CPU: usize = 1;
 
 pub(crate) const LEADER: u64 = 1;
 
-/// What a run prints. The wait is that for the ack of any follower.
+/// A run reports these figures. The wait is that for the ack of any follower.
 pub(crate) const FIGURES: [&str; 4] = ["p50, us", "p99, us", "longest wait, us", "leader's CPU, %"];
 
 /// The first fifth of a run warms up.
@@ -42,12 +42,6 @@ struct Progress {
     latencies: Vec<Duration>,
     longest_wait: Duration,
     first_cpu_time: Duration,
-}
-
-pub(crate) fn pin(cpu: usize) -> Result<()> {
-    let mut set = CpuSet::new();
-    set.set(cpu);
-    Ok(sched_setaffinity(None, &set)?)
 }
 
 fn cpu_time() -> Duration {
@@ -107,7 +101,7 @@ impl Meter {
         mem::replace(&mut progress.proposed, self.count_due()) + 1..progress.proposed + 1
     }
 
-    /// Prints the figures and exits when all followers have acked the last entry.
+    /// Reports the figures and exits when all followers have acked the last entry.
     pub(crate) fn handle_ack(&self, from: u64, index: u64) {
         let mut progress = self.progress();
         let followers = self.followers.end - self.followers.start;
@@ -122,11 +116,9 @@ impl Meter {
             }
         }
         if progress.acks.last() == Some(&followers) {
-            progress.latencies.sort();
-            let [p50, p99] = [50, 99]
-                .map(|percent| progress.latencies[progress.latencies.len() * percent / 100].as_micros());
+            let [p50, p99] = percentiles_us(&mut progress.latencies, [50, 99]);
             let busy = 100.0 * (cpu_time() - progress.first_cpu_time).div_duration_f64(now);
-            println!("{p50} {p99} {} {busy}", progress.longest_wait.as_micros());
+            respond(&[p50, p99, progress.longest_wait.as_secs_f64() * 1e6, busy]);
             process::exit(0);
         }
     }

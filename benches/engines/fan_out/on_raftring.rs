@@ -112,7 +112,12 @@ pub(crate) fn lead_on_thread(meter: &Meter) -> Result<()> {
     Ok(())
 }
 
-pub(crate) async fn lead_in_task(meter: &Meter) -> Result<()> {
+pub(crate) fn lead_on_tokio(meter: &'static Meter) -> Result<()> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    runtime.block_on(runtime.spawn(lead_in_task(meter)))?
+}
+
+async fn lead_in_task(meter: &Meter) -> Result<()> {
     let (peers, mut inputs) = TokioInputs::start(config()).await?;
     begin(&peers, inputs.sender(), meter)?;
     while let Some(input) = inputs.recv().await {

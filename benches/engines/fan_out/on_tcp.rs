@@ -14,8 +14,9 @@ use raftring::Message;
 use rustix::event::{Timespec, epoll};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::runtime::Builder;
 use tokio::sync::Notify;
-use tokio::task::spawn_local;
+use tokio::task::{LocalSet, spawn_local};
 
 use crate::followers::{
     OPAQUE, Protocol, address, append_of_engine, decode_message, put_head, put_message, set_append,
@@ -62,7 +63,16 @@ async fn read_acks(mut socket: OwnedReadHalf, meter: &Meter) -> Result<()> {
     bail!("a follower has closed its connection")
 }
 
-pub(crate) async fn lead_on_tokio(meter: &'static Meter) -> Result<()> {
+/// Each follower has a reader task and a writer task.
+pub(crate) fn lead_on_tokio(meter: &'static Meter) -> Result<()> {
+    let tasks = LocalSet::new();
+    tasks.block_on(
+        &Builder::new_current_thread().enable_all().build()?,
+        tasks.spawn_local(lead_in_task(meter)),
+    )?
+}
+
+async fn lead_in_task(meter: &'static Meter) -> Result<()> {
     let mut outboxes = Vec::new();
     for id in meter.followers.clone() {
         let socket = connect(id)?;
@@ -89,7 +99,7 @@ pub(crate) async fn lead_on_tokio(meter: &'static Meter) -> Result<()> {
     }
 }
 
-/// All followers get slices of one encoded log, round robin. The thread never sleeps.
+/// All followers get slices of one encoded log, round robin. The thread has no runtime, and never sleeps.
 pub(crate) fn lead_on_floor(meter: &Meter) -> Result<()> {
     let poller = epoll::create(epoll::CreateFlags::CLOEXEC)?;
     let sockets = meter.followers.clone().map(connect).collect::<Result<Vec<_>>>()?;

@@ -7,10 +7,11 @@ use std::{process, thread};
 
 use anyhow::{Result, bail, ensure};
 use etherparse::{Ipv4Slice, PacketBuilder, TcpOptionElement, TcpSlice};
+use raftring_perf::affinity::pin;
 use socket2::{Domain, Protocol, Socket, Type};
 
 use crate::followers::Follower;
-use crate::meter::{FOLLOWERS_CPU, Meter, pin};
+use crate::meter::{FOLLOWERS_CPU, Meter};
 
 /// Each answer leaves this long after its packet has arrived.
 const ROUND_TRIP: Duration = Duration::from_micros(50);

@@ -1,34 +1,27 @@
-//! openraft on tonic, built like openraft's own example: appends go through one bidirectional stream. Tuned
-//! beyond that example: one connection per member is kept, `TCP_NODELAY` is set, and values are encoded as
-//! raftring-openraft encodes them, without a conversion to other types.
+//! Calls over tonic, for both versions of openraft. They are tuned beyond openraft's example: one connection per member is
+//! kept, `TCP_NODELAY` is set, and values are encoded as raftring-openraft encodes them, without a conversion to other types.
 
 use std::convert::Infallible;
-use std::future::ready;
 use std::io;
 use std::marker::PhantomData;
 use std::net::TcpListener;
 use std::task::{Context, Poll};
 
-use futures_util::{FutureExt, Stream, StreamExt, TryFutureExt};
+use futures_util::future::BoxFuture;
+use futures_util::{FutureExt, StreamExt, TryFutureExt};
 use http::uri::PathAndQuery;
-use openraft::base::{BoxFuture, BoxStream};
-use openraft::raft::{VoteRequest, VoteResponse};
-use openraft::{BasicNode, Raft, RaftNetworkFactory};
 use serde::{Serialize, de::DeserializeOwned};
 use tonic::body::Body;
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::server::{Grpc, NamedService};
 use tonic::transport::{Channel, Endpoint, Server};
-use tonic::{Request, Response, Status, Streaming};
-
-use crate::memory::{Counter, Types};
-use crate::network::{Append, Appended, Called, Calls, Client, from_wire, to_wire, unreachable};
+use tonic::{Request, Response, Status};
 
 pub(crate) const APPEND: &str = "/raft/append";
 pub(crate) const VOTE: &str = "/raft/vote";
 
 /// Values of the types `E` and `D` in postcard.
-struct Postcard<E, D>(PhantomData<fn(E) -> D>);
+pub(crate) struct Postcard<E, D>(PhantomData<fn(E) -> D>);
 
 impl<E, D> Default for Postcard<E, D> {
     fn default() -> Self {
@@ -82,7 +75,7 @@ impl<E, D: DeserializeOwned> Decoder for Postcard<E, D> {
 
 /// A function as a service of tonic.
 #[derive(Clone)]
-struct Handler<F>(F);
+pub(crate) struct Handler<F>(pub(crate) F);
 
 impl<F> NamedService for Handler<F> {
     const NAME: &'static str = "raft";
@@ -150,49 +143,4 @@ where
     client.ready().await.map_err(status)?;
     let response = client.unary(Request::new(request), PathAndQuery::from_static(path), Postcard::default());
     response.await.map(Response::into_inner)
-}
-
-/// Serves the requests of the other members.
-pub(crate) fn serve(listener: TcpListener, raft: Raft<Types, Counter>) -> io::Result<()> {
-    listen(listener, move |request| {
-        let raft = raft.clone();
-        if request.uri().path() != APPEND {
-            return respond(request, async move |vote| raft.vote(vote).await.map_err(status));
-        }
-        let appends = Handler(move |request: Request<Streaming<Append>>| {
-            let input = request.into_inner().filter_map(|request| ready(request.ok()));
-            ready(Ok(Response::new(
-                raft.stream_append(input).map(|result| result.map(to_wire).map_err(status)).boxed(),
-            )))
-        });
-        Box::pin(async move { Grpc::new(Postcard::default()).streaming(appends, request).await })
-    })
-}
-
-pub(crate) struct Network;
-
-impl RaftNetworkFactory<Types> for Network {
-    type Network = Client<Channel>;
-
-    async fn new_client(&mut self, _: u64, node: &BasicNode) -> Self::Network {
-        Client(connect(&node.addr))
-    }
-}
-
-impl Calls for Channel {
-    async fn append(
-        &self,
-        input: impl Stream<Item = Append> + Send + Unpin + 'static,
-    ) -> Called<BoxStream<'_, Appended>> {
-        let mut client = tonic::client::Grpc::new(self.clone());
-        client.ready().await.map_err(unreachable)?;
-        let response =
-            client.streaming(Request::new(input), PathAndQuery::from_static(APPEND), Postcard::default());
-        let results = response.await.map_err(unreachable)?.into_inner();
-        Ok(results.map(|result| result.map(from_wire).map_err(unreachable)).boxed())
-    }
-
-    async fn vote(&self, request: VoteRequest<Types>) -> Called<VoteResponse<Types>> {
-        call(self, VOTE, request).await.map_err(unreachable)
-    }
 }

@@ -1,13 +1,13 @@
 //! The log of a member.
 
-use std::fs::{self, File};
+use std::env;
 use std::io::Write;
-use std::path::PathBuf;
 
 use anyhow::Result;
 use raft::Storage;
 use raft::eraftpb::{Entry, HardState};
 use raft::storage::MemStorage;
+use tempfile::NamedTempFile;
 
 /// Applied entries that are kept for followers that lag behind.
 const KEPT: u64 = 4096;
@@ -21,15 +21,16 @@ pub(crate) enum Medium {
 /// Entries are read from memory. With a file they are also written there, with the hard state, and synced.
 pub(crate) struct Log {
     pub(crate) storage: MemStorage,
-    file: Option<(File, PathBuf)>,
+    file: Option<NamedTempFile>,
     bytes: Vec<u8>,
 }
 
 impl Log {
-    pub(crate) fn open(id: u64, members: u64, medium: Medium) -> Result<Self> {
+    pub(crate) fn open(members: u64, medium: Medium) -> Result<Self> {
         let storage = MemStorage::new_with_conf_state(((1..=members).collect::<Vec<_>>(), vec![]));
-        let path = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(format!("raft-group-{id}.log"));
-        let file = if medium == Medium::Disk { Some((File::create(&path)?, path)) } else { None };
+        // The file is beside this program, because the usual temporary directory may be in memory.
+        let directory = env::current_exe()?.with_file_name("");
+        let file = (medium == Medium::Disk).then(|| NamedTempFile::new_in(directory)).transpose()?;
         Ok(Self { storage, file, bytes: Vec::new() })
     }
 
@@ -39,7 +40,7 @@ impl Log {
         if let Some(state) = state {
             self.storage.wl().set_hardstate(state.clone());
         }
-        let Some((file, _)) = &mut self.file else { return Ok(()) };
+        let Some(file) = &mut self.file else { return Ok(()) };
         self.bytes.clear();
         for entry in entries {
             for part in [&entry.index.to_le_bytes()[..], &entry.term.to_le_bytes(), &entry.data] {
@@ -55,7 +56,7 @@ impl Log {
             file.write_all(&self.bytes)?;
         }
         if sync {
-            file.sync_data()?;
+            file.as_file().sync_data()?;
         }
         Ok(())
     }
@@ -66,14 +67,5 @@ impl Log {
             self.storage.wl().compact(applied - KEPT)?;
         }
         Ok(())
-    }
-}
-
-impl Drop for Log {
-    fn drop(&mut self) {
-        if let Some((_, path)) = &self.file {
-            // The folder is that of a build.
-            let _ = fs::remove_file(path);
-        }
     }
 }

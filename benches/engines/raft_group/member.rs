@@ -1,7 +1,7 @@
 //! The members of a group, and the clients of its leader.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle, Thread};
 use std::time::{Duration, Instant};
 
@@ -11,13 +11,17 @@ use raft::storage::MemStorage;
 use raft::{Config, RawNode, StateRole};
 use raftring::raft_rs::{propose, step};
 use raftring::raftpb::Message;
+use raftring::{MemberId, Origin, Raft, SnapshotStatus, available_cpus};
 use raftring_perf::inbox::Inbox;
 
 use crate::log::{Log, Medium};
-use crate::transport::{Kind, Sender, Transports};
+use crate::transport::{Sender, Start, Stop};
 
 /// The member that leads. Only its clock ticks, so a busy machine starts no election.
 pub(crate) const LEADER: u64 = 1;
+
+/// The leader is on the first CPU, and the followers are on the others.
+const CPUS: usize = 2;
 
 const TICK: Duration = Duration::from_millis(50);
 const WRITE_BYTES: usize = 64;
@@ -26,7 +30,7 @@ const WRITE_BYTES: usize = 64;
 const WAIT_MAX: Duration = Duration::from_secs(30);
 
 pub(crate) struct Group {
-    transports: Transports,
+    stop_transports: Stop,
     members: Vec<Arc<Member>>,
     threads: Vec<JoinHandle<()>>,
     progress: Arc<Progress>,
@@ -42,24 +46,24 @@ struct Progress {
 }
 
 pub(crate) struct Member {
-    id: u64,
+    pub(crate) id: u64,
     node: Mutex<Node>,
     /// Messages for the member's own thread, if it has one.
     inbox: Option<Inbox<Message>>,
-    sender: OnceLock<Sender>,
     progress: Arc<Progress>,
 }
 
 struct Node {
     raw: RawNode<MemStorage>,
     log: Log,
+    sender: Option<Sender>,
     clients: usize,
     /// Writes of clients that were not applied yet.
     proposed: usize,
 }
 
 impl Group {
-    pub(crate) fn start(followers: usize, clients: usize, kind: Kind, medium: Medium) -> Result<Self> {
+    pub(crate) fn start(followers: usize, clients: usize, start: Start, medium: Medium) -> Result<Self> {
         let progress = Arc::new(Progress {
             writes: AtomicU64::new(0),
             goal: AtomicU64::new(u64::MAX),
@@ -69,7 +73,7 @@ impl Group {
         let count = followers as u64 + 1;
         let member = |id| Member::new(id, count, clients, medium, &progress).map(Arc::new);
         let members = (1..=count).map(member).collect::<Result<Vec<_>>>()?;
-        let transports = Transports::start(kind, &members)?;
+        let stop_transports = start(&Vec::from_iter(available_cpus().into_iter().take(CPUS)), &members)?;
         let own_thread = |member: &Arc<Member>| {
             let member = Arc::clone(member);
             thread::spawn(move || member.run())
@@ -77,7 +81,7 @@ impl Group {
         let mut threads: Vec<_> = members.iter().filter(|it| it.inbox.is_some()).map(own_thread).collect();
         let leader = Arc::clone(&members[0]);
         threads.push(thread::spawn(move || leader.tick()));
-        let group = Self { transports, members, threads, progress };
+        let group = Self { stop_transports, members, threads, progress };
         // Every follower is up to date before anything is measured.
         group.wait_for(clients as u64);
         group.wait_until(|| group.members[0].lock().has_all_followers());
@@ -113,7 +117,9 @@ impl Group {
         for thread in self.threads {
             thread.join().map_err(|_| anyhow!("a member panicked"))?;
         }
-        self.transports.stop()?;
+        (self.stop_transports)()?;
+        // A member and its transport refer to each other, which would keep the log and its file.
+        self.members.iter().for_each(|member| member.lock().sender = None);
         ensure!(is_same_work || !was_measured, "a follower has only {slowest} of {commit} entries");
         Ok(())
     }
@@ -121,26 +127,20 @@ impl Group {
 
 impl Member {
     fn new(id: u64, members: u64, clients: usize, medium: Medium, progress: &Arc<Progress>) -> Result<Self> {
-        let log = Log::open(id, members, medium)?;
+        let log = Log::open(members, medium)?;
         let config = Config { max_size_per_msg: 1 << 20, skip_bcast_commit: true, ..Config::new(id) };
         let raw = RawNode::new(&config, log.storage.clone(), &slog::Logger::root(slog::Discard, slog::o!()))?;
         Ok(Self {
             id,
-            node: Mutex::new(Node { raw, log, clients, proposed: 0 }),
+            node: Mutex::new(Node { raw, log, sender: None, clients, proposed: 0 }),
             inbox: (medium == Medium::Disk).then(Inbox::default),
-            sender: OnceLock::new(),
             progress: Arc::clone(progress),
         })
     }
 
-    pub(crate) const fn id(&self) -> u64 {
-        self.id
-    }
-
     /// Sets what it sends with, before it gets the first message.
-    pub(crate) fn connect(&self, sender: Sender) -> Result<()> {
-        ensure!(self.sender.set(sender).is_ok(), "a member has one transport");
-        Ok(())
+    pub(crate) fn connect(&self, sender: Sender) {
+        self.lock().sender = Some(sender);
     }
 
     /// Called by the transport.
@@ -148,13 +148,6 @@ impl Member {
         match &self.inbox {
             Some(inbox) => inbox.put(messages),
             None => self.step(messages),
-        }
-    }
-
-    pub(crate) fn report_unreachable(&self, id: u64) {
-        // A member with its own thread may wait for the disk, which the transport must not.
-        if let Ok(mut node) = self.node.try_lock() {
-            node.raw.report_unreachable(id);
         }
     }
 
@@ -190,21 +183,18 @@ impl Member {
 
     /// Does what raft-rs has ready. Clients whose writes are applied write again.
     fn advance(&self, node: &mut Node) {
-        let Some(sender) = self.sender.get() else { return };
         loop {
             node.propose(self.progress.is_over.load(Ordering::Relaxed));
             if !node.raw.has_ready() {
                 return;
             }
             let mut ready = node.raw.ready();
-            let messages = ready.take_messages();
-            sender.send(&mut node.raw, messages);
+            node.send(ready.take_messages());
             node.log.append(ready.entries(), ready.hs(), ready.must_sync()).expect("the log is written");
-            let messages: Vec<RaftMessage> = ready.take_persisted_messages();
-            sender.send(&mut node.raw, messages);
+            node.send(ready.take_persisted_messages());
             let committed = ready.take_committed_entries();
             let mut light = node.raw.advance_append(ready);
-            sender.send(&mut node.raw, light.take_messages());
+            node.send(light.take_messages());
             self.apply(node, &committed);
             self.apply(node, &light.take_committed_entries());
             node.raw.advance_apply();
@@ -227,7 +217,30 @@ impl Member {
     }
 }
 
+impl Raft for Member {
+    fn process(&self, _: Origin, messages: &mut Vec<Message>) {
+        self.receive(messages.drain(..));
+    }
+
+    fn is_id_removed(&self, _: MemberId) -> bool {
+        false
+    }
+
+    fn report_unreachable(&self, id: MemberId) {
+        // A member with its own thread may wait for the disk, which the transport must not.
+        if let Ok(mut node) = self.node.try_lock() {
+            node.raw.report_unreachable(id.0);
+        }
+    }
+
+    fn report_snapshot(&self, _: MemberId, _: SnapshotStatus) {}
+}
+
 impl Node {
+    fn send(&mut self, messages: Vec<RaftMessage>) {
+        self.sender.as_ref().expect("the member is connected").send(&mut self.raw, messages);
+    }
+
     fn propose(&mut self, is_over: bool) {
         while !is_over && self.raw.raft.state == StateRole::Leader && self.proposed < self.clients {
             propose(&mut self.raw, Vec::new(), vec![7; WRITE_BYTES]).expect("the leader accepts writes");

@@ -1,6 +1,5 @@
 //! The transports that are compared. Each connects the leader with every follower: no others have anything to say.
 
-use std::fmt;
 use std::io;
 use std::net::{Shutdown, TcpStream};
 use std::sync::Arc;
@@ -13,10 +12,7 @@ use raft::eraftpb::Message as RaftMessage;
 use raft::storage::MemStorage;
 use raftring::raft_rs::{drop_superseded_acks, from_raft_rs, send};
 use raftring::raftpb::Message;
-use raftring::{
-    Config, Cores, CoresConfig, Listen, MemberId, Origin, Placement, Raft, SnapshotStatus, Transport,
-    available_cpus,
-};
+use raftring::{Config, Cores, CoresConfig, Listen, Placement, Transport};
 use raftring_perf::affinity;
 use raftring_perf::floor::link::{Wait, connect};
 use raftring_perf::inbox::Inbox;
@@ -25,25 +21,20 @@ use raftring_perf_tcp::{End, Incoming, Outbox, Share, on_tokio};
 
 use crate::member::{LEADER, Member};
 
-/// The leader is on the first CPU, the followers are on the others.
-const CPUS: usize = 2;
-
 const STOP_MAX: Duration = Duration::from_secs(10);
 
-#[derive(Clone, Copy)]
-pub(crate) enum Kind {
-    Raftring,
-    Tonic,
-    Tcp,
-    /// Queues in memory: what the group reaches without a network.
-    Memory,
-}
+/// Connects the members, which run on these CPUs.
+pub(crate) type Start = fn(&[usize], &[Arc<Member>]) -> Result<Stop>;
 
-pub(crate) enum Transports {
-    Raftring(Cores, Vec<Transport>),
-    Streams(Vec<TcpStream>, Vec<JoinHandle<Result<()>>>),
-    Memory(Queues, Vec<JoinHandle<Result<()>>>),
-}
+/// Closes the connections, and waits for their threads.
+pub(crate) type Stop = Box<dyn FnOnce() -> Result<()>>;
+
+pub(crate) const TRANSPORTS: [(&str, Start); 4] = [
+    ("raftring", start_raftring),
+    ("tonic", |cpus, members| start_streams(cpus, members, raftring_perf_tonic::serve)),
+    ("plain TCP", |cpus, members| start_streams(cpus, members, on_tokio::serve)),
+    ("no network", start_queues),
+];
 
 /// Messages for the members on each CPU.
 type Queues = Arc<[Inbox<Message>]>;
@@ -54,38 +45,6 @@ pub(crate) enum Sender {
     /// By member id, from 1; the leader has one for each follower, and a follower the leader's alone.
     Streams(Vec<Arc<Outbox>>),
     Memory(Queues),
-}
-
-impl Transports {
-    pub(crate) fn start(kind: Kind, members: &[Arc<Member>]) -> Result<Self> {
-        let cpus: Vec<_> = available_cpus().into_iter().take(CPUS).collect();
-        match kind {
-            Kind::Raftring => start_raftring(cpus, members),
-            Kind::Tonic => start_streams(&cpus, members, raftring_perf_tonic::serve),
-            Kind::Tcp => start_streams(&cpus, members, on_tokio::serve),
-            Kind::Memory => start_queues(&cpus, members),
-        }
-    }
-
-    pub(crate) fn stop(self) -> Result<()> {
-        match self {
-            Self::Raftring(cores, transports) => {
-                let stops: Vec<_> = transports.iter().map(Transport::stop).collect();
-                ensure!(stops.iter().all(|stop| stop.wait(STOP_MAX)), "a transport does not stop");
-                cores.stop();
-                Ok(())
-            }
-            Self::Streams(sockets, threads) => {
-                // Fails if the other end was faster.
-                sockets.iter().for_each(|socket| _ = socket.shutdown(Shutdown::Both));
-                join(threads)
-            }
-            Self::Memory(queues, threads) => {
-                queues.iter().for_each(Inbox::close);
-                join(threads)
-            }
-        }
-    }
 }
 
 /// Waits for threads whose connections were shut down, some with data on its way.
@@ -105,36 +64,35 @@ fn core_of(id: u64, cpus: usize) -> usize {
     if id == LEADER || cpus == 1 { 0 } else { 1 + (id as usize - 2) % (cpus - 1) }
 }
 
-fn start_raftring(cpus: Vec<usize>, members: &[Arc<Member>]) -> Result<Transports> {
-    let count = cpus.len();
-    let cores = Cores::start(&CoresConfig::on(cpus))?;
+fn start_raftring(cpus: &[usize], members: &[Arc<Member>]) -> Result<Stop> {
+    let cores = Cores::start(&CoresConfig::on(cpus.to_vec()))?;
     let mut transports = Vec::new();
     for member in members {
-        let mut config = Config::new(member.id(), 0x1000);
+        let mut config = Config::new(member.id, 0x1000);
         config.listen = Listen::Address(([127, 0, 0, 1], 0).into());
         config.handshakes_per_address_max = config.handshakes_max;
-        config.placement = Placement::Core(core_of(member.id(), count));
-        let application = Arc::new(Application(Arc::clone(member)));
-        transports.push(Transport::start(config, &cores, application)?);
+        config.placement = Placement::Core(core_of(member.id, cpus.len()));
+        transports.push(Transport::start(config, &cores, member.clone())?);
     }
     let url = |transport: &Transport| transport.local_addr().map(|address| format!("http://{address}"));
     let leader = &transports[0];
     for (member, follower) in members.iter().zip(&transports).skip(1) {
         follower.add_peer(LEADER, url(leader))?;
-        leader.add_peer_on(0, member.id(), url(follower))?;
+        leader.add_peer_on(0, member.id, url(follower))?;
     }
     for (member, transport) in members.iter().zip(&transports) {
-        member.connect(Sender::Raftring(transport.clone()))?;
+        member.connect(Sender::Raftring(transport.clone()));
     }
-    Ok(Transports::Raftring(cores, transports))
+    Ok(Box::new(move || {
+        let stops: Vec<_> = transports.iter().map(Transport::stop).collect();
+        ensure!(stops.iter().all(|stop| stop.wait(STOP_MAX)), "a transport does not stop");
+        cores.stop();
+        Ok(())
+    }))
 }
 
-/// Connections of the rivals, each with its ends on the CPUs where raftring has them.
-fn start_streams(
-    cpus: &[usize],
-    members: &[Arc<Member>],
-    serve: fn(Share) -> Result<()>,
-) -> Result<Transports> {
+/// Connections of the baselines, each with its ends on the CPUs where raftring has them.
+fn start_streams(cpus: &[usize], members: &[Arc<Member>], serve: fn(Share) -> Result<()>) -> Result<Stop> {
     let mut shares: Vec<Share> = cpus.iter().map(|_| Share::default()).collect();
     let (mut sockets, mut outboxes) = (Vec::new(), vec![Arc::default()]);
     for follower in &members[1..] {
@@ -143,18 +101,23 @@ fn start_streams(
         let (to_follower, to_leader) = (Arc::<Outbox>::default(), Arc::<Outbox>::default());
         outboxes.push(Arc::clone(&to_follower));
         shares[0].ends.push(end(near, &members[0], to_follower));
-        shares[core_of(follower.id(), cpus.len())].ends.push(end(far, follower, Arc::clone(&to_leader)));
-        follower.connect(Sender::Streams(vec![to_leader]))?;
+        shares[core_of(follower.id, cpus.len())].ends.push(end(far, follower, Arc::clone(&to_leader)));
+        follower.connect(Sender::Streams(vec![to_leader]));
     }
-    members[0].connect(Sender::Streams(outboxes))?;
+    members[0].connect(Sender::Streams(outboxes));
     let thread = |(share, cpu)| thread::spawn(move || affinity::pin(cpu).and_then(|()| serve(share)));
-    Ok(Transports::Streams(sockets, shares.into_iter().zip(cpus.iter().copied()).map(thread).collect()))
+    let threads = shares.into_iter().zip(cpus.iter().copied()).map(thread).collect();
+    Ok(Box::new(move || {
+        // A shutdown fails if the other end was faster.
+        sockets.iter().for_each(|socket| _ = socket.shutdown(Shutdown::Both));
+        join(threads)
+    }))
 }
 
 /// One thread for each CPU, which runs the members that raftring has there.
-fn start_queues(cpus: &[usize], members: &[Arc<Member>]) -> Result<Transports> {
+fn start_queues(cpus: &[usize], members: &[Arc<Member>]) -> Result<Stop> {
     let queues: Queues = cpus.iter().map(|_| Inbox::default()).collect();
-    members.iter().try_for_each(|member| member.connect(Sender::Memory(Arc::clone(&queues))))?;
+    members.iter().for_each(|member| member.connect(Sender::Memory(Arc::clone(&queues))));
     let thread = |(number, &cpu): (usize, &usize)| {
         let (queues, members) = (Arc::clone(&queues), members.to_vec());
         thread::spawn(move || {
@@ -171,7 +134,10 @@ fn start_queues(cpus: &[usize], members: &[Arc<Member>]) -> Result<Transports> {
         })
     };
     let threads = cpus.iter().enumerate().map(thread).collect();
-    Ok(Transports::Memory(queues, threads))
+    Ok(Box::new(move || {
+        queues.iter().for_each(Inbox::close);
+        join(threads)
+    }))
 }
 
 fn end(socket: TcpStream, member: &Arc<Member>, outbox: Arc<Outbox>) -> End {
@@ -179,7 +145,7 @@ fn end(socket: TcpStream, member: &Arc<Member>, outbox: Arc<Outbox>) -> End {
     let incoming = Incoming::new(Codec::Prost, move |messages| {
         receiver.receive(messages.iter_mut().map(std::mem::take))
     });
-    End { socket, is_leaders: member.id() == LEADER, outbox, incoming }
+    End { socket, is_leaders: member.id == LEADER, outbox, incoming }
 }
 
 impl Sender {
@@ -205,35 +171,5 @@ impl Sender {
                 }
             }
         }
-    }
-}
-
-/// A member as the application of a transport.
-struct Application(Arc<Member>);
-
-impl Raft for Application {
-    fn process(&self, _: Origin, messages: &mut Vec<Message>) {
-        self.0.receive(messages.drain(..));
-    }
-
-    fn is_id_removed(&self, _: MemberId) -> bool {
-        false
-    }
-
-    fn report_unreachable(&self, id: MemberId) {
-        self.0.report_unreachable(id.0);
-    }
-
-    fn report_snapshot(&self, _: MemberId, _: SnapshotStatus) {}
-}
-
-impl fmt::Display for Kind {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Raftring => "raftring",
-            Self::Tonic => "tonic",
-            Self::Tcp => "plain TCP",
-            Self::Memory => "no network",
-        })
     }
 }

@@ -23,7 +23,6 @@ type Stored<T> = Result<T, StorageError<u64>>;
 #[derive(Default)]
 struct Entries {
     vote: Option<Vote<u64>>,
-    purged: Option<LogId<u64>>,
     entries: BTreeMap<u64, Entry<Types>>,
 }
 
@@ -55,7 +54,7 @@ impl RaftLogStorage<Types> for Log {
     async fn get_log_state(&mut self) -> Stored<LogState<Types>> {
         let log = self.lock();
         let last = log.entries.last_key_value().map(|(_, entry)| entry.log_id);
-        Ok(LogState { last_purged_log_id: log.purged, last_log_id: last.or(log.purged) })
+        Ok(LogState { last_purged_log_id: None, last_log_id: last })
     }
 
     async fn save_vote(&mut self, vote: &Vote<u64>) -> Stored<()> {
@@ -81,11 +80,8 @@ impl RaftLogStorage<Types> for Log {
         Ok(())
     }
 
-    async fn purge(&mut self, last: LogId<u64>) -> Stored<()> {
-        let mut log = self.lock();
-        log.purged = Some(last);
-        log.entries = log.entries.split_off(&(last.index + 1));
-        Ok(())
+    async fn purge(&mut self, _: LogId<u64>) -> Stored<()> {
+        unreachable!("no snapshot is taken")
     }
 }
 
@@ -98,12 +94,7 @@ pub(crate) struct Counter {
 
 impl RaftSnapshotBuilder<Types> for Counter {
     async fn build_snapshot(&mut self) -> Stored<Snapshot<Types>> {
-        let meta = SnapshotMeta {
-            last_log_id: self.applied,
-            last_membership: self.membership.clone(),
-            snapshot_id: self.count.to_string(),
-        };
-        Ok(Snapshot { meta, snapshot: Box::new(Cursor::new(self.count.to_le_bytes().to_vec())) })
+        unreachable!("no snapshot is taken")
     }
 }
 
@@ -134,19 +125,18 @@ impl RaftStateMachine<Types> for Counter {
     }
 
     async fn begin_receiving_snapshot(&mut self) -> Stored<Box<Cursor<Vec<u8>>>> {
-        Ok(Box::default())
+        unreachable!("no snapshot is taken")
     }
 
     async fn install_snapshot(
         &mut self,
-        meta: &SnapshotMeta<u64, BasicNode>,
+        _: &SnapshotMeta<u64, BasicNode>,
         _: Box<Cursor<Vec<u8>>>,
     ) -> Stored<()> {
-        (self.applied, self.membership) = (meta.last_log_id, meta.last_membership.clone());
-        Ok(())
+        unreachable!("no snapshot is taken")
     }
 
     async fn get_current_snapshot(&mut self) -> Stored<Option<Snapshot<Types>>> {
-        self.build_snapshot().await.map(Some)
+        Ok(None)
     }
 }

@@ -9,8 +9,8 @@ use openraft::base::BoxStream;
 use openraft::raft::{VoteRequest, VoteResponse};
 use openraft::{BasicNode, Raft, RaftNetworkFactory};
 
-use crate::memory::{Counter, Types};
-use crate::network::{Append, Appended, Called, Calls, Client, unreachable};
+use super::memory::{Counter, Types};
+use super::network::{Append, Appended, Called, Calls, Client, unreachable};
 
 /// The members.
 #[derive(Clone, Default)]

@@ -22,7 +22,6 @@ openraft::declare_raft_types!(
 #[derive(Default)]
 struct Entries {
     vote: Option<VoteOf<Types>>,
-    purged: Option<LogIdOf<Types>>,
     entries: BTreeMap<u64, EntryOf<Types>>,
 }
 
@@ -58,7 +57,7 @@ impl RaftLogStorage<Types> for Log {
     async fn get_log_state(&mut self) -> io::Result<LogState<Types>> {
         let log = self.lock();
         let last = log.entries.last_key_value().map(|(_, entry)| entry.log_id());
-        Ok(LogState { last_purged_log_id: log.purged, last_log_id: last.or(log.purged) })
+        Ok(LogState { last_purged_log_id: None, last_log_id: last })
     }
 
     async fn save_vote(&mut self, vote: &VoteOf<Types>) -> io::Result<()> {
@@ -80,11 +79,8 @@ impl RaftLogStorage<Types> for Log {
         Ok(())
     }
 
-    async fn purge(&mut self, last: LogIdOf<Types>) -> io::Result<()> {
-        let mut log = self.lock();
-        log.purged = Some(last);
-        log.entries = log.entries.split_off(&(last.index + 1));
-        Ok(())
+    async fn purge(&mut self, _: LogIdOf<Types>) -> io::Result<()> {
+        unreachable!("no snapshot is taken")
     }
 }
 
@@ -99,9 +95,7 @@ impl RaftSnapshotBuilder<Types> for Counter {
     type SnapshotData = Cursor<Vec<u8>>;
 
     async fn build_snapshot(&mut self) -> io::Result<SnapshotOf<Types, Cursor<Vec<u8>>>> {
-        let meta =
-            SnapshotMetaOf::<Types> { last_log_id: self.applied, last_membership: self.membership.clone() };
-        Ok(SnapshotOf::<Types, _> { meta, snapshot: Cursor::new(self.count.to_le_bytes().to_vec()) })
+        unreachable!("no snapshot is taken")
     }
 }
 
@@ -134,12 +128,11 @@ impl RaftStateMachine<Types> for Counter {
         self.clone()
     }
 
-    async fn install_snapshot(&mut self, meta: &SnapshotMetaOf<Types>, _: Cursor<Vec<u8>>) -> io::Result<()> {
-        (self.applied, self.membership) = (meta.last_log_id, meta.last_membership.clone());
-        Ok(())
+    async fn install_snapshot(&mut self, _: &SnapshotMetaOf<Types>, _: Cursor<Vec<u8>>) -> io::Result<()> {
+        unreachable!("no snapshot is taken")
     }
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<SnapshotOf<Types, Cursor<Vec<u8>>>>> {
-        self.build_snapshot().await.map(Some)
+        Ok(None)
     }
 }

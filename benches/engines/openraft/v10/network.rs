@@ -11,7 +11,7 @@ use openraft::raft::{
     AppendEntriesRequest, AppendResult, SnapshotResponse, StreamAppendResult, VoteRequest, VoteResponse,
 };
 
-use crate::memory::Types;
+use super::memory::Types;
 
 pub(crate) type Append = AppendEntriesRequest<Types>;
 pub(crate) type Called<T> = Result<T, RPCError<Types>>;

@@ -24,8 +24,8 @@ use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::oneshot;
 
-use crate::memory::{Counter, Types};
-use crate::network::{Append, Appended, Called, Calls, Client, from_wire, to_wire, unreachable};
+use super::memory::{Counter, Types};
+use super::network::{Append, Appended, Called, Calls, Client, from_wire, to_wire, unreachable};
 
 const HEAD: usize = 13;
 const APPEND: u8 = 1;
