@@ -23,14 +23,15 @@ check() {
 
 # What docs.rs shows, with raft-rs's default codec.
 documented_features=raftring/tokio,disk,prometheus,tls-ring,tracing,zstd,raftring-member/serde
-checked_features=$documented_features,test-support,simulator,raftring-member-load/spread
+engine_features=raftring-engines/openraft,raftring-engines/raft-rs
+checked_features=$documented_features,test-support,simulator,raftring-member-load/spread,$engine_features
 
 step_lints() {
     local packages=("${everything[@]}" --features "$checked_features")
     if [[ ${RUSTC_WORKSPACE_WRAPPER-} = */clippy-driver ]]; then
         # `.ci/run` builds with clippy, so only what no test builds is left.
         step "lints of the benchmarks" without_warnings cargo build --locked --bench '*'
-        check "lints of the unpublished packages" "${unpublished[@]}" --all-targets
+        check "lints of the unpublished packages" "${unpublished[@]}" --features "$engine_features" --all-targets
     else
         check "lints" "${packages[@]}" --all-targets
         check "lints of the long tests" "${packages[@]}" "${long_binaries[@]}"

@@ -163,7 +163,10 @@ step_benchmarks() {
         --loads 16x256,16xread,4xread+write --dir "$target" --program "member=$load" --program "floor=$load"
     step "benchmark of spread shards, briefly" "$perf" spread --program "$load" --dir "$target" --quick idle 3
     [ "$all" = 1 ] || return 0
-    step "benchmarks of Raft groups, briefly" without_warnings cargo test --locked "${unpublished[@]}" --bench raft_group --bench many_groups
+    step "build of the benchmarks of Raft groups" without_warnings cargo build --locked "${unpublished[@]}" \
+        --features raftring-engines/raft-rs --bin raft_group --bin many_groups || return
+    step "benchmark of a Raft group, briefly" "$target/debug/raft_group" --quick
+    step "benchmark of many Raft groups, briefly" "$target/debug/many_groups" --quick
     step "benchmark of a large state, briefly" without_warnings cargo test --locked --bench large_state --bench spread
 }
 
