@@ -63,8 +63,7 @@ impl Example {
 #[ignore = "long"]
 fn the_program_of_the_readme_keeps_its_notes_through_kills_and_gets_a_fourth_member() {
     let program = include_str!("../../examples/notes/program.rs");
-    let readme =
-        fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/guide.md")).expect("a file");
+    let readme = include_str!("../../docs/guide.md");
     assert!(readme.contains(&format!("\n{program}```")), "the guide prints another program");
 
     let dir = tempfile::tempdir().expect("a directory");

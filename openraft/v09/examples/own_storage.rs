@@ -33,5 +33,5 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let raft = Raft::new(id, raft_config, network.clone(), log_store, state_machine).await?;
     network.serve(raft.clone());
 
-    Err(format!("raft has ended: {}", stopped(&raft).await).into())
+    Err(format!("raft has ended: {}", stopped(&raft).await).into()) // a stopped `Raft` may still report that it leads
 }
