@@ -1,6 +1,6 @@
 //! The way of a message between the application and a socket, on any thread.
 //!
-//! [`send`] and [`receive`] each tell their rule, and [backpressure](crate::proto::backpressure) connects the two. The files here have
+//! The headers of [`send`] and [`receive`] list their steps, and [backpressure](crate::proto::backpressure) connects the two. The files here have
 //! the state that both use: the transport, its peers and groups, requests, injected faults and statistics.
 
 pub(crate) mod activity;

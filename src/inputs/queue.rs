@@ -40,18 +40,18 @@ const UNKNOWN_MAX: usize = 64;
 /// Limit on the questions that wait here. A further one is declined.
 const QUESTIONS_MAX: usize = 64;
 
-/// Each class of input has its own queues and limits, so a flood of one does not delay the others.
+/// Each category of input has its own queues and limits, so a flood of one does not delay the others.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) enum Class {
+pub(super) enum Category {
     /// Urgent messages and requests, and events.
     Urgent,
     Bulk,
     Local,
 }
 
-pub(super) const CLASSES: usize = 3;
+pub(super) const CATEGORIES: usize = 3;
 
-impl From<Priority> for Class {
+impl From<Priority> for Category {
     fn from(priority: Priority) -> Self {
         if priority == Priority::Bulk { Self::Bulk } else { Self::Urgent }
     }
@@ -65,7 +65,7 @@ pub(super) struct InputQueue<T> {
 }
 
 struct State<T> {
-    queues: [Queue<T>; CLASSES],
+    queues: [Queue<T>; CATEGORIES],
     /// The report of each `Loss` in the queue.
     losses: Losses,
     restarts: Restarts<T>,
@@ -104,13 +104,13 @@ pub(super) struct Taken {
 }
 
 impl<T> State<T> {
-    const fn queue(&mut self, class: Class) -> &mut Queue<T> {
-        &mut self.queues[class as usize]
+    const fn queue(&mut self, category: Category) -> &mut Queue<T> {
+        &mut self.queues[category as usize]
     }
 
     /// An event takes the place of an equal one, so that a link which keeps breaking cannot fill the queue.
     fn push_event(&mut self, event: Input<T>) {
-        let queue = self.queue(Class::Urgent);
+        let queue = self.queue(Category::Urgent);
         if queue.counts.events > 0 {
             queue.inputs.retain(|other| !is_same_event(other, &event));
         }
@@ -119,7 +119,7 @@ impl<T> State<T> {
     }
 
     fn push_local(&mut self, input: T) -> Result<(), T> {
-        let inputs = &mut self.queue(Class::Local).inputs;
+        let inputs = &mut self.queue(Category::Local).inputs;
         if inputs.len() == LOCAL_INPUTS_MAX {
             return Err(input);
         }
@@ -142,11 +142,11 @@ impl<T> State<T> {
 
     /// Reports the restarts whose former messages the engine has taken, and releases what has waited for those reports.
     #[cold]
-    fn advance_restarts(&mut self, lists: &[VecDeque<Input<T>>; CLASSES], taken: &mut Taken) {
-        let classes = [Class::Urgent as usize, Class::Bulk as usize];
+    fn advance_restarts(&mut self, lists: &[VecDeque<Input<T>>; CATEGORIES], taken: &mut Taken) {
+        let categories = [Category::Urgent as usize, Category::Bulk as usize];
         let queues = Queues {
-            is_queue_empty: classes.map(|class| self.queues[class].inputs.is_empty()),
-            is_ready_empty: classes.map(|class| lists[class].is_empty()),
+            is_queue_empty: categories.map(|category| self.queues[category].inputs.is_empty()),
+            is_ready_empty: categories.map(|category| lists[category].is_empty()),
         };
         for step in self.restarts.advance(queues) {
             match step {
@@ -182,14 +182,14 @@ impl<T> InputQueue<T> {
         Self { state: Mutex::new(state), presence: Arc::default() }
     }
 
-    /// Fills each empty list with the inputs of its class. `losses` has the report of each `Loss` in the lists.
-    pub(super) fn take(&self, lists: &mut [VecDeque<Input<T>>; CLASSES], losses: &mut Losses) -> Taken {
+    /// Fills each empty list with the inputs of its category. `losses` has the report of each `Loss` in the lists.
+    pub(super) fn take(&self, lists: &mut [VecDeque<Input<T>>; CATEGORIES], losses: &mut Losses) -> Taken {
         let mut taken = Taken::default();
         let mut state = self.state.lock();
         if state.restarts.await_engine() {
             state.advance_restarts(lists, &mut taken);
         }
-        if lists[Class::Urgent as usize].is_empty() && !state.losses.is_empty() {
+        if lists[Category::Urgent as usize].is_empty() && !state.losses.is_empty() {
             debug_assert!(losses.is_empty(), "each report leaves with its input");
             mem::swap(&mut state.losses, losses);
         }
@@ -203,7 +203,7 @@ impl<T> InputQueue<T> {
             taken.is_stopped = state.is_stopped;
             self.presence.note_empty();
         }
-        let has_room = state.queue(Class::Local).inputs.is_empty();
+        let has_room = state.queue(Category::Local).inputs.is_empty();
         let room = state.local_room.take_if(|_| has_room);
         drop(state);
         room.inspect(|room| room.complete(()));
@@ -287,7 +287,7 @@ impl<T: Send + 'static> Engine for InputQueue<T> {
 
     fn report_unknown(&self, member: MemberId, urls: &[String]) {
         let _ = self.post((), |state, ()| {
-            let queue = state.queue(Class::Urgent);
+            let queue = state.queue(Category::Urgent);
             let is_same =
                 |input: &Input<T>| matches!(input, Input::Unknown { member: other, .. } if *other == member);
             if queue.counts.unknown < UNKNOWN_MAX && !queue.inputs.iter().any(is_same) {
@@ -348,7 +348,7 @@ impl<T: Send + 'static> ReadsLinks for InputQueue<T> {
 
     fn post_question(&self, from: IpAddr, body: Bytes, responder: Responder) {
         let _ = self.post(Input::Question { from, body, responder }, |state, question| {
-            let queue = state.queue(Class::Urgent);
+            let queue = state.queue(Category::Urgent);
             if queue.counts.questions == QUESTIONS_MAX {
                 return Some(question);
             }

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 
 use super::links::Links;
-use super::queue::{CLASSES, Class, InputQueue, Losses};
+use super::queue::{CATEGORIES, Category, InputQueue, Losses};
 use super::{Input, InputSender, Peers};
 use crate::config::Config;
 use crate::cores::{Cores, CoresConfig};
@@ -33,11 +33,11 @@ const REFILLS_MAX: usize = 64;
 pub(crate) struct ReadyInputs<T> {
     queue: Arc<InputQueue<T>>,
     pub(crate) peers: Peers,
-    /// By [`Class`].
-    lists: [VecDeque<Input<T>>; CLASSES],
+    /// By [`Category`].
+    lists: [VecDeque<Input<T>>; CATEGORIES],
     /// The report of each `Loss` that is ready.
     losses: Losses,
-    /// The class of the last input.
+    /// The category of the last input.
     turn: usize,
     pub(super) links: Links,
     /// An engine that always has input writes its streams and reads its links at this time.
@@ -92,7 +92,7 @@ impl<T> ReadyInputs<T> {
 
     #[inline]
     pub(crate) fn has_ready(&mut self) -> bool {
-        if matches!(self.lists[Class::Urgent as usize].front(), Some(Input::Unknown { .. })) {
+        if matches!(self.lists[Category::Urgent as usize].front(), Some(Input::Unknown { .. })) {
             self.discard_outdated();
         }
         self.lists.iter().any(|list| !list.is_empty()) || self.has_stopped
@@ -102,7 +102,7 @@ impl<T> ReadyInputs<T> {
     #[cold]
     fn discard_outdated(&mut self) {
         let transport = &self.peers.transport().shared;
-        let urgent = &mut self.lists[Class::Urgent as usize];
+        let urgent = &mut self.lists[Category::Urgent as usize];
         while let Some(&Input::Unknown { member, .. }) = urgent.front()
             && (transport.is_id_removed(member) || transport.peer(member).is_some())
         {
@@ -110,12 +110,12 @@ impl<T> ReadyInputs<T> {
         }
     }
 
-    /// Takes from one class until that is empty, or until the next refill.
+    /// Takes from one category until that is empty, or until the next refill.
     #[inline]
     pub(crate) fn next(&mut self) -> Option<Input<T>> {
         if self.lists[self.turn].is_empty() {
-            let mut later = (1..CLASSES).map(|step| (self.turn + step) % CLASSES);
-            self.turn = later.find(|class| !self.lists[*class].is_empty())?;
+            let mut later = (1..CATEGORIES).map(|step| (self.turn + step) % CATEGORIES);
+            self.turn = later.find(|category| !self.lists[*category].is_empty())?;
         }
         if let Some(&Input::Loss { peer, priority }) = self.lists[self.turn].front() {
             self.mark_taken(peer, priority);
@@ -153,11 +153,11 @@ impl<T> ReadyInputs<T> {
         self.round_ends = now + ROUND_MAX;
     }
 
-    /// Empties the input queue, and reads each readable link once. Only the classes without ready input get more, which bounds the memory.
+    /// Empties the input queue, and reads each readable link once. Only the categories without ready input get more, which bounds the memory.
     #[inline]
     pub(super) fn refill(&mut self, now: Instant) {
         let has_queued = self.queue.presence.check_queue();
-        self.turn = if self.has_ready() { (self.turn + 1) % CLASSES } else { Class::Urgent as usize };
+        self.turn = if self.has_ready() { (self.turn + 1) % CATEGORIES } else { Category::Urgent as usize };
         if (has_queued || self.links.has_readable()) && !self.has_stopped {
             self.fill(now, has_queued);
         }
@@ -165,17 +165,18 @@ impl<T> ReadyInputs<T> {
 
     /// What the core has read from a link is in the input queue, and so precedes what the engine reads there afterwards.
     fn fill(&mut self, now: Instant, has_queued: bool) {
-        let is_wanted = [Class::Urgent, Class::Bulk].map(|class| self.lists[class as usize].is_empty());
+        let is_wanted =
+            [Category::Urgent, Category::Bulk].map(|category| self.lists[category as usize].is_empty());
         if has_queued {
             self.take_queued();
         }
         self.links.read(|half| {
             let priority = Priority::from(half.kind);
-            let class = Class::from(priority) as usize;
-            if !is_wanted[class] {
+            let category = Category::from(priority) as usize;
+            if !is_wanted[category] {
                 return Progress::More;
             }
-            let ready = &mut self.lists[class];
+            let ready = &mut self.lists[category];
             trim(ready);
             half.read(now, &mut FromPeer { from: half.peer.id, priority, ready })
         });

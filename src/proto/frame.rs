@@ -5,7 +5,8 @@
 //! These places must be found by hand:
 //!
 //! - its frame type and decoder in `codec/link/`, and `unwrap` in `codec/wrapped.rs`;
-//! - a feature bit in the hello, with its `Carries`, because an older member closes a link at an unknown frame type;
+//! - a feature bit in the hello, because an older member closes a link at an unknown frame type. `peer/dial.rs` turns it into
+//!   a level of `Carries` (`data_path/send/stream/mod.rs`);
 //! - `Receiver::screen`, its cost on a link with credits, and its waiting list.
 
 use bytes::Bytes;

@@ -9,9 +9,9 @@
 //! | step | rule | its file |
 //! |---|---|---|
 //! | 1 | One thread at a time reads a connection: its core, or an engine that reads its links. | `half.rs` |
-//! | 2 | All complete frames are decoded and counted. Messages that could make Raft panic are rejected. | this one |
+//! | 2 | All complete frames are decoded and counted. Screening rejects the messages that could make Raft panic. | this one |
 //! | 3 | An engine's thread takes bytes and requests itself, and hands off all else to the core. | `half.rs` |
-//! | 4 | The core applies injected faults, and calls the destination: Raft, a group, an engine or the handler of requests. | `delivery.rs` |
+//! | 4 | The core applies injected faults, and calls the destination: Raft, a group, an engine or the handler of requests. | `delivery.rs`, `application.rs` |
 //! | 5 | What the destination does not take stays in its waiting list. | [backpressure](crate::proto::backpressure) |
 
 pub(crate) mod application;

@@ -15,7 +15,7 @@
 //! | 6 | The caller writes at the end of the run, or leaves that to the core. | `proto/stream/policy.rs` |
 //! | 7 | An accepted message is in doubt until its peer confirms it, or its loss is reported. | `account.rs` |
 //!
-//! Each core is woken at the end of a call, and once before in a wide fan-out.
+//! A call wakes each core at its end. A fan-out to many peers also wakes it earlier, so that it writes while the caller encodes.
 
 pub(crate) mod account;
 mod admission;
