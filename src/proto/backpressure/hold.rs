@@ -1,4 +1,4 @@
-//! Decides whether a stream is read while the application does not accept received messages.
+//! Decides whether a stream is read while the application does not accept received messages, and when those are offered again.
 //!
 //! ```text
 //!            messages left over           for too long
