@@ -14,7 +14,6 @@ mod queues;
 mod scale;
 mod shared_cpu;
 mod shutdown;
-mod soak;
 
 #[global_allocator]
 static ALLOCATOR: counting::Counting = counting::Counting;

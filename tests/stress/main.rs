@@ -13,6 +13,11 @@
 //! `RAFTRING_STRESS_SECONDS` is the duration of the long test. `RAFTRING_STRESS_SEEDS=17..18` selects its seeds: it runs each once,
 //! or repeats them if the duration is set too.
 
+#[path = "../common/mod.rs"]
+mod common;
+#[path = "../process/counting.rs"]
+mod counting;
+
 mod application;
 mod busy_branch;
 mod coverage;
@@ -31,6 +36,7 @@ mod requests;
 mod run;
 mod schedules;
 mod senders;
+mod soak;
 mod twins;
 mod world;
 
@@ -41,6 +47,9 @@ use std::time::{Duration, Instant};
 
 use crate::coverage::Tally;
 use crate::plan::Plan;
+
+#[global_allocator]
+static ALLOCATOR: counting::Counting = counting::Counting;
 
 const DURATION_DEFAULT: Duration = Duration::from_secs(60);
 
