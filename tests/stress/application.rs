@@ -6,7 +6,6 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use raftring::{MemberId, Priority, Responder, StopHandle, Transport};
-use raftring_testkit::PATIENCE;
 
 use crate::flow::{Flow, Signal};
 use crate::history::{Close, CloseKind, Span, tick};
@@ -33,6 +32,8 @@ pub(crate) struct Application {
     pub(crate) world: Arc<World>,
     pub(crate) setup: MemberSetup,
     pub(crate) server: Server,
+    /// The next call of `Raft::process` panics.
+    pub(crate) panics_next: AtomicBool,
     paused_until: Mutex<Instant>,
     slow_items: AtomicUsize,
     /// The closes whose handles have not completed.
@@ -47,6 +48,7 @@ impl Application {
             world,
             setup,
             server: Server::default(),
+            panics_next: AtomicBool::new(false),
             paused_until: Mutex::new(Instant::now()),
             slow_items: AtomicUsize::new(0),
             open_closes: AtomicUsize::new(0),
@@ -69,6 +71,14 @@ impl Application {
     /// True if the next item is a slow one.
     pub(crate) fn take_slow_item(&self) -> bool {
         self.slow_items.fetch_update(SeqCst, SeqCst, |count| count.checked_sub(1)).is_ok()
+    }
+
+    /// Returns how many messages of a batch a callback on the cores accepts now.
+    pub(crate) fn acceptable(&self, offered: usize) -> usize {
+        if !self.rest_of_pause().is_zero() {
+            return 0;
+        }
+        if self.take_slow_item() { offered / 2 } else { offered }
     }
 
     pub(crate) fn has_open_closes(&self) -> bool {
@@ -101,7 +111,7 @@ impl Application {
 
     fn record_close(&self, kind: CloseKind, peer: Option<Id>, call: Span, handle: &StopHandle) {
         let by = self.setup.id;
-        if !handle.wait(PATIENCE) {
+        if !handle.wait(self.world.setup.patience) {
             self.world.violate("a close completes", format!("{kind:?} by {by} at {call:?}"));
         }
         let close = Close { kind, by, peer, call, completed: tick(), is_delivered: handle.is_delivered() };

@@ -55,9 +55,12 @@ impl Tally {
         }
     }
 
+    pub(crate) fn get(&self, what: &str) -> usize {
+        self.0.get(what).copied().unwrap_or(0)
+    }
+
     pub(crate) fn missing(&self, required: &[&'static str]) -> Vec<&'static str> {
-        let is_missing = |what: &&str| self.0.get(*what).is_none_or(|&count| count == 0);
-        required.iter().copied().filter(is_missing).collect()
+        required.iter().copied().filter(|what| self.get(what) == 0).collect()
     }
 }
 

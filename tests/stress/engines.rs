@@ -136,10 +136,7 @@ impl OnCores {
 impl Engine for OnCores {
     fn receive(&self, from: MemberId, priority: Priority, messages: &[Bytes]) -> usize {
         self.check_is_running("receive");
-        if !self.0.rest_of_pause().is_zero() {
-            return 0;
-        }
-        let count = if self.0.take_slow_item() { messages.len() / 2 } else { messages.len() };
+        let count = self.0.acceptable(messages.len());
         for bytes in &messages[..count] {
             self.0.take_message(from, priority, bytes);
         }

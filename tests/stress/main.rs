@@ -8,7 +8,9 @@
 //! A seed decides the setup and the steps, and the threads decide the rest. So a failure may need several runs of its seed.
 //!
 //! The verdict does not depend on the machine's speed. The oracle compares the order of events, and a connection that times out is
-//! a loss like any other. Only `PATIENCE` ends a wait for something that must come. Delays, memory and descriptors are not checked.
+//! a loss like any other. Only `Setup::patience` ends a wait for something that must come. Delays are not checked.
+//!
+//! The mode in `soak/` sends Raft messages instead of bytes, and checks for leaks.
 //!
 //! `RAFTRING_STRESS_SECONDS` is the duration of the long test. `RAFTRING_STRESS_SEEDS=17..18` selects its seeds: it runs each once,
 //! or repeats them if the duration is set too.
@@ -121,9 +123,12 @@ fn number(text: &str) -> u64 {
     text.parse().unwrap_or_else(|_| panic!("{text:?} is not a number"))
 }
 
+fn selected_number(variable: &str) -> Option<u64> {
+    std::env::var(variable).ok().map(|text| number(&text))
+}
+
 fn selected_duration() -> Option<Duration> {
-    let text = std::env::var("RAFTRING_STRESS_SECONDS").ok()?;
-    Some(Duration::from_secs(number(&text)))
+    selected_number("RAFTRING_STRESS_SECONDS").map(Duration::from_secs)
 }
 
 fn selected_seeds() -> Option<Range<u64>> {

@@ -15,6 +15,7 @@ use crate::application::{Application, Command};
 use crate::engines::OnCores;
 use crate::history::tick;
 use crate::plan::{EngineKind, Id};
+use crate::soak::node;
 use crate::world::{Stalled, World};
 
 const CLUSTER: u64 = 0x1000;
@@ -25,8 +26,8 @@ pub(crate) struct Member {
     pub(crate) transport: Transport,
     /// An engine on the cores has neither `Peers` nor local input.
     pub(crate) peers: Option<Peers>,
-    commands: Option<InputSender<Command>>,
-    threads: Vec<JoinHandle<()>>,
+    pub(crate) commands: Option<InputSender<Command>>,
+    pub(crate) threads: Vec<JoinHandle<()>>,
 }
 
 impl Member {
@@ -45,6 +46,7 @@ impl Member {
         let application = Application::new(Arc::clone(world), setup);
         let config = config(&application, address, tls);
         let mut member = match setup.kind {
+            EngineKind::Raft => return node::start(application, config),
             EngineKind::OnCores => Self::start_on_cores(application, config),
             _ => Self::start_with_inputs(application, config),
         };

@@ -13,12 +13,14 @@ pub(crate) const SIZE_MIN: usize = 8;
 pub(crate) const SIZE_MAX: usize = 6 << 20;
 
 /// The rest of each payload is a slice of this. The first half compresses well, and the second half not at all.
-static FILLING: LazyLock<Vec<u8>> = LazyLock::new(|| {
-    let mut random = SmallRng::seed_from_u64(0);
-    let mut noise = vec![0; SIZE_MAX];
-    random.fill(&mut noise[..]);
-    let mut filling = noise[..1_000].repeat(SIZE_MAX / 1_000);
-    filling.extend(noise);
+pub(crate) static FILLING: LazyLock<Vec<u8>> = LazyLock::new(|| {
+    // This needs no temporary block. Once glibc has freed a large one, it keeps more memory resident, which looks like a leak.
+    let mut filling = vec![0; 2 * SIZE_MAX];
+    let (repeats, noise) = filling.split_at_mut(SIZE_MAX);
+    SmallRng::seed_from_u64(0).fill(noise);
+    for chunk in repeats.chunks_mut(1_000) {
+        chunk.copy_from_slice(&noise[..chunk.len()]);
+    }
     filling
 });
 

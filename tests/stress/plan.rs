@@ -4,6 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use raftring::{Config, Fault, Priority, Side};
+use raftring_testkit::PATIENCE;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
@@ -54,6 +55,8 @@ pub(crate) enum EngineKind {
     BusySelect,
     /// The engine implements `Engine`, on two cores.
     OnCores,
+    /// The engine implements `Raft`, on cores that all members share. Only the soak mode has it.
+    Raft,
 }
 
 /// What sends the messages of a flow. Each flow has one sender, so the order of its calls is known.
@@ -121,8 +124,12 @@ pub(crate) struct Setup {
     pub(crate) flows: Vec<(FlowId, Sender)>,
     pub(crate) has_tls: bool,
     pub(crate) has_proxies: bool,
+    /// The size of the proxies' receive buffers, unless the kernel chooses it.
+    pub(crate) proxy_buffer_bytes: Option<usize>,
     pub(crate) has_injections: bool,
     pub(crate) timeouts: Timeouts,
+    /// This limits each wait for something that must come.
+    pub(crate) patience: Duration,
 }
 
 /// What calls `stop`.
@@ -230,8 +237,10 @@ impl Setup {
             flows,
             has_tls: random.random(),
             has_proxies: random.random_ratio(3, 4),
+            proxy_buffer_bytes: None,
             has_injections: random.random_ratio(1, 3),
             timeouts,
+            patience: PATIENCE,
         }
     }
 
@@ -241,6 +250,11 @@ impl Setup {
 
     pub(crate) fn ids(&self) -> impl Iterator<Item = Id> + use<> {
         1..=self.members.len() as Id
+    }
+
+    /// Returns each member with each of its peers.
+    pub(crate) fn pairs(&self) -> impl Iterator<Item = (Id, Id)> {
+        self.ids().flat_map(|id| self.ids().filter(move |&peer| peer != id).map(move |peer| (id, peer)))
     }
 
     pub(crate) fn is_calm(&self) -> bool {

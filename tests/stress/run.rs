@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use raftring::{Fault, Injection, Side, Tls};
+use raftring::{Cores, Fault, Injection, Side, Tls};
 use raftring_testkit::own_host;
 
 use crate::application::Command;
@@ -17,7 +17,7 @@ use crate::history::{CloseKind, History, InjectedFault, NEVER, Span, tick};
 use crate::member::Member;
 use crate::payload::SIZE_MIN;
 use crate::plan::{FlowId, Id, Plan, Setup, Step, Stopper, ms};
-use crate::proxy::Proxy;
+use crate::proxy::{Connection, Proxy};
 use crate::requests::Client;
 use crate::world::{Stalled, World};
 
@@ -28,16 +28,7 @@ const AWAIT_SENDER_MAX: Duration = ms(100);
 const PROBE_INTERVAL: Duration = ms(50);
 
 pub(crate) fn run(plan: &Plan) -> History {
-    let mut run = Run::start(&plan.setup);
-    if run.play(&plan.steps).is_err() {
-        for member in run.members.values() {
-            member.application.stop(&member.transport);
-        }
-    }
-    if plan.setup.has_tls {
-        std::fs::remove_dir_all(tls_directory(&run.addresses)).expect("the run has made it");
-    }
-    run.world.take_history()
+    Run::start(&plan.setup, None).complete(|run| run.play(&plan.steps))
 }
 
 /// No other run has these addresses, so no other run has this directory.
@@ -45,13 +36,13 @@ fn tls_directory(addresses: &BTreeMap<Id, SocketAddr>) -> PathBuf {
     Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("stress-{}", addresses[&1].ip()))
 }
 
-struct Run {
-    world: Arc<World>,
+pub(crate) struct Run {
+    pub(crate) world: Arc<World>,
     addresses: BTreeMap<Id, SocketAddr>,
     /// The key is the member that dials, and the member that it dials.
     proxies: BTreeMap<(Id, Id), Proxy>,
     tls: Option<Tls>,
-    members: BTreeMap<Id, Member>,
+    pub(crate) members: BTreeMap<Id, Member>,
     stopped: BTreeSet<Id>,
     /// Each pair is a member, and the peer that it has removed.
     removed: BTreeSet<(Id, Id)>,
@@ -60,13 +51,13 @@ struct Run {
 }
 
 impl Run {
-    fn start(setup: &Setup) -> Self {
+    pub(crate) fn start(setup: &Setup, cores: Option<&Cores>) -> Self {
         let addresses: BTreeMap<_, _> =
             setup.ids().map(|id| (id, SocketAddr::from((own_host(), 2380)))).collect();
         let mut proxies = BTreeMap::new();
         if setup.has_proxies {
-            for (flow, _) in &setup.flows {
-                proxies.entry((flow.from, flow.to)).or_insert_with(|| Proxy::start(addresses[&flow.to]));
+            for (by, peer) in setup.pairs() {
+                proxies.insert((by, peer), Proxy::start(addresses[&peer], setup.proxy_buffer_bytes));
             }
         }
         let tls = setup.has_tls.then(|| {
@@ -74,7 +65,7 @@ impl Run {
             Tls::self_signed(tls_directory(&addresses), hosts).expect("a certificate")
         });
         let mut run = Self {
-            world: Arc::new(World::new(setup)),
+            world: Arc::new(World::new(setup, cores)),
             addresses,
             proxies,
             tls,
@@ -91,13 +82,23 @@ impl Run {
         run
     }
 
+    /// Calls `play`, which stops all members unless it stalls, and returns the history.
+    pub(crate) fn complete(mut self, play: impl FnOnce(&mut Self) -> Result<(), Stalled>) -> History {
+        if play(&mut self).is_err() {
+            for member in self.members.values() {
+                member.application.stop(&member.transport);
+            }
+        }
+        if self.tls.is_some() {
+            std::fs::remove_dir_all(tls_directory(&self.addresses)).expect("the run has made it");
+        }
+        self.world.take_history()
+    }
+
     fn play(&mut self, steps: &[Step]) -> Result<(), Stalled> {
         self.settle()?;
         let began = tick();
-        for &step in steps {
-            self.world.note(format!("{step:?}"));
-            self.take_step(step)?;
-        }
+        self.take_steps(steps)?;
         self.world.note("the last Settle".to_owned());
         self.settle()?;
         self.world.history().settled = Some(Span::since(began));
@@ -105,10 +106,22 @@ impl Run {
             member.application.server.respond_to_held_back();
         }
         self.client.finish(&self.world)?;
+        self.stop_all()
+    }
+
+    pub(crate) fn stop_all(&mut self) -> Result<(), Stalled> {
         for id in self.world.setup.ids() {
             self.stop(id, Stopper::OneThread);
         }
         self.members.values().try_for_each(Member::await_end)
+    }
+
+    pub(crate) fn take_steps(&mut self, steps: &[Step]) -> Result<(), Stalled> {
+        for &step in steps {
+            self.world.note(format!("{step:?}"));
+            self.take_step(step)?;
+        }
+        Ok(())
     }
 
     fn take_step(&mut self, step: Step) -> Result<(), Stalled> {
@@ -156,11 +169,16 @@ impl Run {
         }
     }
 
-    fn add_peer(&self, by: Id, peer: Id) {
+    /// Returns the URL by which a member reaches a peer.
+    pub(crate) fn url(&self, by: Id, peer: Id) -> String {
         let address = self.proxies.get(&(by, peer)).map_or(self.addresses[&peer], |proxy| proxy.address);
         let scheme = if self.tls.is_some() { "https" } else { "http" };
+        format!("{scheme}://{address}")
+    }
+
+    pub(crate) fn add_peer(&self, by: Id, peer: Id) {
         let member = &self.members[&by];
-        member.transport.add_peer(peer, [format!("{scheme}://{address}")]).expect("the member runs");
+        member.transport.add_peer(peer, [self.url(by, peer)]).expect("the member runs");
         for flow in self.world.flows_from(by).filter(|flow| flow.id.to == peer) {
             flow.signal(Signal::PeerAdded);
         }
@@ -186,6 +204,12 @@ impl Run {
 
     fn proxies_between(&self, one: Id, other: Id) -> impl Iterator<Item = &Proxy> {
         [(one, other), (other, one)].into_iter().filter_map(|pair| self.proxies.get(&pair))
+    }
+
+    /// Returns the open connections that the other members have dialed to this one.
+    pub(crate) fn connections_to(&self, id: Id) -> Vec<Arc<Connection>> {
+        let proxies = self.proxies.iter().filter(|((_, peer), _)| *peer == id);
+        proxies.flat_map(|(_, proxy)| proxy.connections()).collect()
     }
 
     fn reset(&self, one: Id, other: Id) {

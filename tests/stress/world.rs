@@ -5,33 +5,42 @@ use std::sync::{Mutex, MutexGuard, Once};
 use std::thread;
 use std::time::Instant;
 
-use raftring_testkit::PATIENCE;
+use raftring::Cores;
 
 use crate::flow::Flow;
 use crate::history::{History, Note, Violation, tick};
 use crate::plan::{EngineKind, FlowId, Id, Setup, ms};
+use crate::soak::ledger::Ledger;
 
 /// The panics of all threads. A core survives a failed assertion, so the test would not notice it otherwise.
 static PANICS: Mutex<Vec<String>> = Mutex::new(Vec::new());
 
-/// A wait has lasted for `PATIENCE`. The violation is recorded, and the run ends.
+/// A wait has lasted for `Setup::patience`. The violation is recorded, and the run ends.
 pub(crate) struct Stalled;
 
 pub(crate) struct World {
     pub(crate) setup: Setup,
     pub(crate) flows: Vec<Flow>,
+    pub(crate) ledger: Ledger,
+    cores: Option<Cores>,
     history: Mutex<History>,
 }
 
 impl World {
-    pub(crate) fn new(setup: &Setup) -> Self {
+    pub(crate) fn new(setup: &Setup, cores: Option<&Cores>) -> Self {
         record_panics();
         let mut flows = Vec::new();
         for &(id, sender) in &setup.flows {
             let gets_room = setup.member(id.from).kind != EngineKind::OnCores;
             flows.push(Flow::new(id, sender, gets_room));
         }
-        Self { setup: setup.clone(), flows, history: Mutex::default() }
+        let ledger = Ledger::new(setup);
+        Self { setup: setup.clone(), flows, ledger, cores: cores.cloned(), history: Mutex::default() }
+    }
+
+    /// Returns the cores that the members with [`EngineKind::Raft`] share.
+    pub(crate) fn cores(&self) -> &Cores {
+        self.cores.as_ref().expect("the run has shared cores")
     }
 
     pub(crate) fn flow(&self, id: FlowId) -> &Flow {
@@ -67,7 +76,7 @@ impl World {
         let began = Instant::now();
         let at = tick();
         while let Some(details) = obstacle() {
-            if began.elapsed() > PATIENCE {
+            if began.elapsed() > self.setup.patience {
                 self.history().violations.push(Violation { rule, at, details });
                 return Err(Stalled);
             }

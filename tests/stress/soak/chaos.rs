@@ -1,40 +1,41 @@
-//! Random faults, drawn from a seed.
+//! The random faults of the soak mode. Several are in force at once, and none waits until the members have recovered.
 
-use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::collections::VecDeque;
+use std::sync::atomic::Ordering::SeqCst;
+use std::thread;
 use std::time::{Duration, Instant};
 
-use raftring::Cores;
-use rand::rngs::StdRng;
-use rand::seq::IndexedRandom;
+use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
-use super::member::{MEMBERS, Member, TIMEOUT};
-use crate::common::core_stats;
+use super::leaks;
+use crate::common::NEVER;
+use crate::common::dead_endpoint::DeadEndpoint;
+use crate::history::CloseKind;
+use crate::member::Member;
+use crate::plan::{Id, Step, Stopper, ms, pick};
+use crate::run::Run;
+use crate::world::Stalled;
 
-/// Maximum number of concurrent faults.
+/// A fault is undone when this many later ones have begun.
 const IN_FORCE_MAX: usize = 3;
 
-/// Maximum pause between two faults.
-const PAUSE_MAX: Duration = Duration::from_millis(200);
+/// This is the longest pause between two faults.
+const PAUSE_MAX: Duration = ms(200);
 
-/// Nothing listens at this address.
-const NOWHERE: &str = "http://127.0.0.1:1";
-
-#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Copy, Debug)]
 enum Kind {
     /// A member is stopped and restarted on the same address.
     Restart,
     /// A peer is removed, and added again.
     Remove,
-    /// A peer is cut off, and mended.
+    /// A peer is cut off for a while.
     Cut,
     /// All peers are paused and resumed.
     Pause,
     /// The application panics in `process`.
     Panic,
-    /// The application accepts only half of a batch.
+    /// The application accepts only half of its next batches.
     Leave,
     /// The application accepts nothing for a while.
     Stall,
@@ -42,7 +43,7 @@ enum Kind {
     Move,
     /// A connection is reset in the middle of a transfer.
     Reset,
-    /// All data from a member to the others is delayed.
+    /// The connections that a member has accepted forward nothing for a while.
     Hold,
     /// A peer gets wrong URLs, and later its own again.
     Misdirect,
@@ -62,110 +63,109 @@ const KINDS: [Kind; 11] = [
     Kind::Misdirect,
 ];
 
-/// A fault at a member, or in its view of another one, that is undone later.
+/// A fault at a member, or in its view of a peer.
 #[derive(Clone, Copy, Debug)]
 struct Fault {
     kind: Kind,
-    at: usize,
-    other: usize,
+    by: Id,
+    peer: Id,
 }
 
-pub(crate) struct Chaos<'a> {
-    cores: &'a Cores,
-    members: &'a [Arc<Member>],
-    rng: StdRng,
-    /// Number of times each fault occurred.
-    counts: BTreeMap<Kind, u64>,
-}
-
-impl<'a> Chaos<'a> {
-    pub(crate) fn new(cores: &'a Cores, members: &'a [Arc<Member>], seed: u64) -> Self {
-        Self { cores, members, rng: StdRng::seed_from_u64(seed), counts: BTreeMap::new() }
-    }
-
-    /// Starts and ends random faults for this long; none is in force afterwards.
-    pub(crate) fn run(&mut self, time: Duration) {
-        let began = Instant::now();
-        let mut in_force = VecDeque::new();
-        while began.elapsed() < time {
-            let fault = self.draw();
-            println!("{:>8.3?} {:?} at {} of {}", began.elapsed(), fault.kind, fault.at + 1, fault.other + 1);
-            self.begin(fault);
-            in_force.push_back(fault);
-            if in_force.len() > IN_FORCE_MAX {
-                in_force.pop_front().into_iter().for_each(|oldest| self.end(oldest));
-            }
-            std::thread::sleep(self.rng.random_range(Duration::ZERO..PAUSE_MAX));
+/// Begins and ends random faults for this long. None is in force afterwards.
+pub(super) fn run(run: &mut Run, seed: u64, duration: Duration) -> Result<(), Stalled> {
+    let pairs: Vec<_> = run.world.setup.pairs().collect();
+    let mut chaos = Chaos { run, random: SmallRng::seed_from_u64(seed), nowhere: DeadEndpoint::refusing() };
+    let mut in_force = VecDeque::new();
+    let began = Instant::now();
+    while began.elapsed() < duration {
+        let (by, peer) = pick(&mut chaos.random, &pairs);
+        let fault = Fault { kind: pick(&mut chaos.random, &KINDS), by, peer };
+        // If a call of the transport hangs, this line shows the fault.
+        println!("{:>8.3?} {fault:?}", began.elapsed());
+        chaos.begin(fault)?;
+        in_force.push_back(fault);
+        if in_force.len() > IN_FORCE_MAX {
+            chaos.end(in_force.pop_front().expect("it is not empty"));
         }
-        in_force.into_iter().for_each(|fault| self.end(fault));
+        thread::sleep(chaos.random.random_range(Duration::ZERO..PAUSE_MAX));
     }
+    in_force.into_iter().for_each(|fault| chaos.end(fault));
+    Ok(())
+}
 
-    pub(crate) fn report(&self) -> String {
-        let each = self.counts.iter().map(|(kind, count)| format!("{count} {kind:?}"));
-        each.collect::<Vec<_>>().join(", ")
-    }
+struct Chaos<'a> {
+    run: &'a mut Run,
+    random: SmallRng,
+    nowhere: DeadEndpoint,
+}
 
-    fn draw(&mut self) -> Fault {
-        let kind = *KINDS.choose(&mut self.rng).expect("there are some");
-        let at = self.rng.random_range(0..MEMBERS as usize);
-        let other = (at + self.rng.random_range(1..MEMBERS as usize)) % MEMBERS as usize;
-        Fault { kind, at, other }
-    }
-
-    fn begin(&mut self, Fault { kind, at, other }: Fault) {
-        *self.counts.entry(kind).or_default() += 1;
-        let (member, peer) = (&self.members[at], &self.members[other]);
+impl Chaos<'_> {
+    fn begin(&mut self, fault: Fault) -> Result<(), Stalled> {
+        let Fault { kind, by, peer } = fault;
+        self.run.world.note(format!("{fault:?} begins"));
+        self.run.world.count(&format!("faults: {kind:?}"));
+        let Member { application, transport, .. } = &self.run.members[&by];
         match kind {
-            Kind::Restart => member.restart(self.cores, self.members),
-            Kind::Remove => {
-                let ending = member.transport().remove_peer(peer.id);
-                assert!(self.rng.random() || ending.wait(TIMEOUT), "the peer is removed");
+            Kind::Restart => {
+                // A stall outlasts the restart.
+                let stall = Step::Pause(by, application.rest_of_pause());
+                self.run.take_steps(&[Step::Stop(by, Stopper::OneThread), Step::Restart(by), stall])?;
             }
-            Kind::Cut => member.transport().cut_peer(peer.id),
-            Kind::Pause => member.transport().pause(),
-            Kind::Panic => member.application.panic_next.store(true, Ordering::Relaxed),
-            Kind::Leave => member.application.leave_next.store(true, Ordering::Relaxed),
-            Kind::Stall => member.application.stalls.store(true, Ordering::Relaxed),
+            Kind::Remove => self.run.take_steps(&[Step::RemovePeer { by, peer }])?,
+            Kind::Cut => transport.cut_peer(peer),
+            Kind::Pause => transport.pause(),
+            Kind::Panic => application.panics_next.store(true, SeqCst),
+            Kind::Leave => application.slow_down(),
+            Kind::Stall => application.pause(NEVER),
             Kind::Move => {
-                let core = self.rng.random_range(0..self.cores.count());
-                let ending = member.transport().move_peer(peer.id, core).expect("a core");
-                assert!(self.rng.random() || ending.wait(TIMEOUT), "the peer moves");
+                let core = self.random.random_range(0..self.run.world.cores().count());
+                let handle = || Some(transport.move_peer(peer, core).expect("a core"));
+                application.close(CloseKind::Move, Some(peer), handle);
             }
-            Kind::Reset => member.proxy.cut(self.rng.random_range(0..100)),
-            Kind::Hold => member.proxy.hold(true),
+            Kind::Reset => self.cut_connection_to(by),
+            Kind::Hold => self.run.connections_to(by).iter().for_each(|connection| connection.hold(true)),
             Kind::Misdirect => {
-                let others = self.members.iter().filter(|third| third.id != member.id && third.id != peer.id);
-                let urls: Vec<_> = others.map(|third| third.url()).chain([NOWHERE.to_owned()]).collect();
-                let wrong = urls.choose(&mut self.rng).expect("there are some");
-                member.transport().update_peer(peer.id, [wrong]).expect("a valid URL");
-                peer.proxy.cut(self.rng.random_range(0..100));
+                // The URL leads to a third member, or to an address that refuses connections.
+                let others: Vec<_> = self.run.world.setup.ids().filter(|&id| id != by).collect();
+                let other = pick(&mut self.random, &others);
+                let url = if other == peer { self.nowhere.url() } else { self.run.url(by, other) };
+                transport.update_peer(peer, [url]).expect("a valid URL");
+                self.cut_connection_to(peer);
             }
+        }
+        if matches!(kind, Kind::Remove | Kind::Move) && self.random.random() {
+            self.run.members[&by].await_closes()?;
+        }
+        Ok(())
+    }
+
+    fn cut_connection_to(&mut self, id: Id) {
+        // The choice is drawn in any case, so that the later faults depend only on the seed.
+        let choice = self.random.random_range(0..100);
+        let connections = self.run.connections_to(id);
+        if !connections.is_empty() {
+            connections[choice % connections.len()].cut();
         }
     }
 
-    /// Waits until each core has finished the callback that it is in. A callback that began before a removal may otherwise
-    /// finish after those of the new peer, as `Transport::remove_peer` documents. The removed peer may still be stopping.
-    fn wait_for_callbacks(&self) {
-        (0..self.cores.count()).for_each(|core| _ = core_stats(self.cores, core));
-    }
-
-    fn end(&self, Fault { kind, at, other }: Fault) {
-        let (member, peer) = (&self.members[at], &self.members[other]);
+    fn end(&self, fault: Fault) {
+        let Fault { kind, by, peer } = fault;
+        self.run.world.note(format!("{fault:?} ends"));
+        let Member { application, transport, .. } = &self.run.members[&by];
         match kind {
-            Kind::Restart | Kind::Move | Kind::Reset => {}
-            Kind::Stall => member.application.stalls.store(false, Ordering::Relaxed),
-            Kind::Hold => member.proxy.hold(false),
+            Kind::Restart | Kind::Leave | Kind::Move | Kind::Reset => {}
             Kind::Remove => {
-                self.wait_for_callbacks();
-                member.add(peer);
+                // Each core responds after the callback that it is in. A callback that began before the removal could otherwise
+                // finish after those of the new peer, as `Transport::remove_peer` documents. The old peer may still be stopping.
+                leaks::stats(self.run.world.cores());
+                self.run.add_peer(by, peer);
             }
-            Kind::Cut => member.transport().mend_peer(peer.id),
-            Kind::Pause => member.transport().resume(),
-            Kind::Panic => member.application.panic_next.store(false, Ordering::Relaxed),
-            Kind::Leave => member.application.leave_next.store(false, Ordering::Relaxed),
-            Kind::Misdirect => {
-                member.transport().update_peer(peer.id, [peer.url()]).expect("a valid URL");
-            }
+            Kind::Cut => transport.mend_peer(peer),
+            Kind::Pause => transport.resume(),
+            Kind::Panic => application.panics_next.store(false, SeqCst),
+            Kind::Stall => application.pause(Duration::ZERO),
+            Kind::Hold => self.run.connections_to(by).iter().for_each(|connection| connection.hold(false)),
+            Kind::Misdirect => transport.update_peer(peer, [self.run.url(by, peer)]).expect("a valid URL"),
         }
     }
 }

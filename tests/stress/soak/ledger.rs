@@ -1,129 +1,128 @@
-//! Checks the messages that one member received against those that were sent.
+//! Checks Raft messages as they arrive, because a long run has too many of them for a history.
 
 use std::collections::HashMap;
+use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+use std::sync::{Mutex, MutexGuard};
 
 use raftring::raftpb::Message;
-use raftring::{MemberId, Origin, Via};
+use raftring::{Origin, Via};
 
-use super::load::{Class, link};
-use super::stamp::Stamp;
+use super::load::Series;
+use crate::plan::{Id, Setup};
+use crate::world::World;
 
-/// Number of recent sequence numbers remembered per sender and class: far more than can be in flight.
-const REMEMBERED: u64 = 1 << 16;
+/// No message may be overtaken by this many of its series, because far fewer can be in flight.
+const OVERTAKING_MAX: u32 = 1 << 16;
 
-/// Which of them have come.
-struct Window {
-    highest: u64,
-    came: Box<[u64; REMEMBERED as usize / 64]>,
+/// The state of one series. It outlives the transports at both ends.
+#[derive(Default)]
+struct Account {
+    sent: u32,
+    /// Each index that has arrived has a bit here.
+    arrived: Vec<u64>,
+    highest: u32,
+    /// This counts only the arrivals on the series' own stream. A message may have to take another way.
+    on_own_stream: u64,
+    /// The last index on the current connection of each stream.
+    last: HashMap<Via, u32>,
 }
 
-impl Default for Window {
-    fn default() -> Self {
-        Self { highest: 0, came: Box::new([0; REMEMBERED as usize / 64]) }
-    }
-}
-
-impl Window {
-    /// True if this is the first time for `seq`.
-    fn note(&mut self, seq: u64) -> bool {
-        for forgotten in (self.highest + 1).max((seq + 1).saturating_sub(REMEMBERED))..=seq {
-            *self.word(forgotten) &= !Self::bit(forgotten);
-        }
-        self.highest = self.highest.max(seq);
-        let (is_remembered, bit) = (seq + REMEMBERED > self.highest, Self::bit(seq));
-        let word = self.word(seq);
-        let is_new = is_remembered && *word & bit == 0;
+impl Account {
+    /// Returns true if this index arrives for the first time.
+    fn insert(&mut self, index: u32) -> bool {
+        self.highest = self.highest.max(index);
+        self.arrived.resize(self.highest as usize / 64 + 1, 0);
+        let (word, bit) = (&mut self.arrived[index as usize / 64], 1 << (index % 64));
+        let is_new = *word & bit == 0 && self.highest - index < OVERTAKING_MAX;
         *word |= bit;
         is_new
     }
-
-    fn word(&mut self, seq: u64) -> &mut u64 {
-        &mut self.came[(seq % REMEMBERED / 64) as usize]
-    }
-
-    const fn bit(seq: u64) -> u64 {
-        1 << (seq % 64)
-    }
 }
 
-/// What came from one sender in one class.
-#[derive(Default)]
-struct Arrivals {
-    /// How many, by the stream that they came on: an append may have to take the other one.
-    counts: HashMap<Via, u64>,
-    window: Window,
-    /// The last number on the connection that each of the two streams has now.
-    last: HashMap<Via, u64>,
-}
-
-/// The checker of one member. It checks messages as they arrive and records errors.
 pub(crate) struct Ledger {
-    id: u64,
-    arrivals: HashMap<(u64, Class), Arrivals>,
-    pub(crate) faults: Vec<String>,
+    accounts: HashMap<Series, Mutex<Account>>,
+    accepted: AtomicUsize,
+    delivered: AtomicUsize,
 }
 
 impl Ledger {
-    pub(crate) fn of(id: u64) -> Self {
-        Self { id, arrivals: HashMap::new(), faults: Vec::new() }
+    pub(crate) fn new(setup: &Setup) -> Self {
+        let all = setup.pairs().flat_map(|(from, to)| Series::between(from, to));
+        let accounts = all.map(|series| (series, Mutex::default())).collect();
+        Self { accounts, accepted: AtomicUsize::new(0), delivered: AtomicUsize::new(0) }
     }
 
-    /// How many messages came from a sender in a class, on the stream that is for them.
-    pub(crate) fn count(&self, from: u64, class: Class) -> u64 {
-        let arrivals = self.arrivals.get(&(from, class));
-        arrivals.and_then(|arrivals| arrivals.counts.get(&class.via())).copied().unwrap_or(0)
+    fn account(&self, series: Series) -> MutexGuard<'_, Account> {
+        self.accounts[&series].lock().expect("no panic")
     }
 
-    pub(crate) fn total(&self) -> u64 {
-        self.arrivals.values().flat_map(|arrivals| arrivals.counts.values()).sum()
+    /// Returns the index of the next message to send. The first is 1.
+    pub(super) fn next_index(&self, series: Series) -> u32 {
+        let mut account = self.account(series);
+        account.sent += 1;
+        account.sent
+    }
+
+    pub(super) fn record_accepted(&self, count: usize) {
+        self.accepted.fetch_add(count, SeqCst);
     }
 
     /// Messages are ordered per connection, so a new one resets the order.
-    pub(crate) fn connected(&mut self, peer: MemberId, via: Via) {
-        for ((from, _), arrivals) in &mut self.arrivals {
-            if *from == peer.0 {
-                arrivals.last.remove(&via);
-            }
+    pub(super) fn record_connection(&self, from: Id, to: Id, via: Via) {
+        for series in Series::between(from, to) {
+            self.account(series).last.remove(&via);
         }
     }
 
-    pub(crate) fn take(&mut self, origin: Origin, message: &Message) {
-        if let Err(fault) = self.judge(origin, message) {
-            self.faults.push(format!("to {} from {}: {fault}", self.id, origin.peer));
+    /// Returns the rule that the message breaks, if any.
+    pub(super) fn record_arrival(
+        &self,
+        origin: Origin,
+        to: Id,
+        message: &Message,
+    ) -> Result<(), &'static str> {
+        self.delivered.fetch_add(1, SeqCst);
+        let (series, index) =
+            Series::of(origin.peer.0, to, message).ok_or("a Raft message arrives whole, at its receiver")?;
+        let mut account = self.account(series);
+        account.on_own_stream += u64::from(origin.via == series.via());
+        if !account.insert(index) {
+            return Err("a Raft message arrives once");
         }
+        // The pipeline posts four messages at a time, in no order.
+        if origin.via != Via::Pipeline && account.last.insert(origin.via, index) >= Some(index) {
+            return Err("Raft messages on one connection arrive in order");
+        }
+        Ok(())
     }
 
-    fn judge(&mut self, origin: Origin, message: &Message) -> Result<(), String> {
-        let stamp = Stamp::of(message)?.ok_or("a message without a stamp")?;
-        let from = message.from();
-        if stamp.epoch != link(from, self.id) || from != origin.peer.0 || message.to() != self.id {
-            return Err(format!("{stamp:?} belongs to another link"));
-        }
-        let class = Class::of_number(stamp.class).ok_or("an unknown class")?;
-        let arrivals = self.arrivals.entry((from, class)).or_default();
-        *arrivals.counts.entry(origin.via).or_default() += 1;
-        if !arrivals.window.note(stamp.seq) {
-            return Err(format!("{stamp:?} came a second time"));
-        }
-        if origin.via == Via::Pipeline {
-            return Ok(()); // four at a time, in no order
-        }
-        match arrivals.last.insert(origin.via, stamp.seq) {
-            Some(last) if last >= stamp.seq => {
-                Err(format!("{stamp:?} came after number {last} of the same connection"))
-            }
-            _ => Ok(()),
+    /// Returns how many messages of each series have arrived on its own stream.
+    pub(super) fn arrivals(&self) -> HashMap<Series, u64> {
+        self.accounts.keys().map(|&series| (series, self.account(series).on_own_stream)).collect()
+    }
+
+    /// Returns a series that has had no arrival on its own stream since `before`.
+    pub(super) fn first_stalled(&self, before: &HashMap<Series, u64>) -> Option<Series> {
+        before.keys().copied().find(|series| self.account(*series).on_own_stream == before[series])
+    }
+
+    pub(super) fn check_totals(&self, world: &World) {
+        let (delivered, accepted) = (self.delivered.load(SeqCst), self.accepted.load(SeqCst));
+        let details = format!("{delivered} of {accepted} accepted messages are delivered");
+        println!("{details}");
+        if delivered > accepted {
+            world.violate("a refused Raft message is not sent", details);
         }
     }
 }
 
 #[test]
-fn a_number_is_new_once() {
-    let mut window = Window::default();
-    for seq in [1, 2, 5, 3, REMEMBERED + 4, 6, 10 * REMEMBERED] {
-        assert!(window.note(seq), "{seq} is new");
-        assert!(!window.note(seq), "{seq} is not");
+fn an_index_is_new_once() {
+    let mut account = Account::default();
+    for index in [1, 2, 5, 3, OVERTAKING_MAX + 4, 6, 10 * OVERTAKING_MAX] {
+        assert!(account.insert(index), "{index} is new");
+        assert!(!account.insert(index), "{index} is not");
     }
-    assert!(!window.note(5), "numbers older than the window count as known");
-    assert!(window.note(10 * REMEMBERED - 1));
+    assert!(!account.insert(7), "an index that is far too late counts as known");
+    assert!(account.insert(10 * OVERTAKING_MAX - 1));
 }

@@ -1,173 +1,127 @@
-//! The senders: for each member a thread of its application, and a task on its core that the thread wakes.
+//! The Raft messages and their senders. Each member has a thread, and a task on a core that the thread wakes.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::thread::JoinHandle;
+use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use raftring::raftpb::{Entry, Message, MessageType};
-use raftring::{Cores, Signal, Transport, Via};
+use raftring::{Bytes, Priority, Signal, Transport, Via};
 
-use super::member::{MEMBERS, Member};
-use super::stamp::Stamp;
+use crate::application::Application;
+use crate::common::normalised;
+use crate::payload;
+use crate::plan::{FlowId, Id, PRIORITIES, ms};
 
-/// The sender and the stream of a message. Each class numbers its messages to each member.
-#[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
-pub(crate) enum Class {
-    ThreadAppend,
-    ThreadBeat,
-    TaskAppend,
-    TaskBeat,
-}
-
-impl Class {
-    pub(crate) const ALL: [Self; 4] =
-        [Self::ThreadAppend, Self::ThreadBeat, Self::TaskAppend, Self::TaskBeat];
-
-    pub(crate) fn of_number(number: u32) -> Option<Self> {
-        Self::ALL.get(number as usize).copied()
-    }
-
-    /// The stream for its messages.
-    pub(crate) const fn via(self) -> Via {
-        match self {
-            Self::ThreadAppend | Self::TaskAppend => Via::Msgapp,
-            Self::ThreadBeat | Self::TaskBeat => Via::Message,
-        }
-    }
-}
-
-/// The number of the way from one member to another.
-pub(crate) const fn link(from: u64, to: u64) -> u32 {
-    (from << 8 | to) as u32
-}
-
-/// Messages of a class to each member in one go.
+/// One call of `send` has this many messages of each of its series.
 const BATCH: usize = 2;
 
-/// Between two rounds of a thread.
-const PAUSE: Duration = Duration::from_millis(1);
+/// A thread sleeps this long between two rounds.
+const PAUSE: Duration = ms(1);
 
-/// Queue length above which a sender waits, as a raft application should.
+/// A sender skips a peer with this many queued messages, as a Raft application should.
 const QUEUED_MAX: usize = 200;
 
-/// Numbers messages and sends them.
-struct Sender {
-    from: u64,
-    append: Class,
-    beat: Class,
-    next: [u64; MEMBERS as usize + 1],
-    accepted: Arc<AtomicU64>,
+/// The messages of one flow and one sender, with rising indexes. Appends are bulk, and heartbeats are urgent.
+#[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
+pub(super) struct Series {
+    flow: FlowId,
+    is_from_task: bool,
 }
 
-impl Sender {
-    fn new(member: &Member, append: Class, beat: Class) -> Self {
-        let next = [1; MEMBERS as usize + 1];
-        Self { from: member.id, append, beat, next, accepted: Arc::clone(&member.accepted) }
+impl Series {
+    pub(super) fn between(from: Id, to: Id) -> impl Iterator<Item = Self> {
+        let flows = PRIORITIES.into_iter().map(move |priority| FlowId { from, to, priority });
+        flows.flat_map(|flow| [false, true].map(|is_from_task| Self { flow, is_from_task }))
     }
 
-    /// A few messages of both classes to every other member.
-    fn round(&mut self, transport: &Transport) {
-        let own = self.from;
-        for to in (1..=MEMBERS).filter(|to| *to != own) {
-            if transport.queued(to).0 < QUEUED_MAX {
-                let batch: Vec<_> = (0..BATCH).flat_map(|_| self.both(to)).collect();
-                self.accepted.fetch_add(transport.send(batch).accepted as u64, Ordering::Relaxed);
-            }
+    /// Returns the series and the index of a received message, or `None` if any of its fields is wrong.
+    pub(super) fn of(from: Id, to: Id, message: &Message) -> Option<(Self, u32)> {
+        let (priority, bytes) = match message.entries.first() {
+            Some(entry) => (Priority::Bulk, entry.data.clone()?),
+            None => (Priority::Urgent, message.context.clone()?),
+        };
+        let flow = FlowId { from, to, priority };
+        let number = payload::decode(flow, &bytes)?;
+        let (series, index) = (Self { flow, is_from_task: number % 2 == 1 }, number / 2);
+        let is_whole = normalised(message.clone()) == normalised(series.message_with(index, bytes));
+        is_whole.then_some((series, index))
+    }
+
+    /// Returns the stream that is meant for these messages.
+    pub(super) fn via(self) -> Via {
+        if self.flow.priority == Priority::Bulk { Via::Msgapp } else { Via::Message }
+    }
+
+    fn message(self, index: u32) -> Message {
+        // Most payloads are small, but some do not fit a socket's buffer at once.
+        let size = match index as usize % 128 {
+            0 => 300 << 10,
+            1..16 => 6 << 10,
+            other => other,
+        };
+        let size = if self.flow.priority == Priority::Bulk { size } else { size / 8 };
+        // The number names the sender too. Each payload has some filling, which ties it to its flow and its number.
+        let number = 2 * index + u32::from(self.is_from_task);
+        self.message_with(index, payload::encode(self.flow, number, size.max(4 * payload::SIZE_MIN)))
+    }
+
+    fn message_with(self, index: u32, bytes: Bytes) -> Message {
+        let FlowId { from, to, priority } = self.flow;
+        let index = u64::from(index);
+        let base = Message {
+            to: Some(to),
+            from: Some(from),
+            term: Some(1),
+            commit: Some(index),
+            ..Message::default()
+        };
+        if priority == Priority::Urgent {
+            return Message { r#type: Some(MessageType::MsgHeartbeat as i32), context: Some(bytes), ..base };
         }
-    }
-
-    fn both(&mut self, to: u64) -> [Message; 2] {
-        let seq = self.next[to as usize];
-        self.next[to as usize] += 1;
-        let stamp = |class| Stamp { epoch: link(self.from, to), class: class as u32, seq };
-        [append(self.from, to, stamp(self.append)), beat(self.from, to, stamp(self.beat))]
-    }
-}
-
-/// Most payloads are small; some do not fit a socket's buffer at once.
-fn payload_bytes(seq: u64) -> usize {
-    match seq % 128 {
-        0 => 300 << 10,
-        1..16 => 6 << 10,
-        other => other as usize,
-    }
-}
-
-fn append(from: u64, to: u64, stamp: Stamp) -> Message {
-    let data = Some(stamp.payload(0, payload_bytes(stamp.seq)));
-    Message {
-        r#type: Some(MessageType::MsgApp as i32),
-        to: Some(to),
-        from: Some(from),
-        term: Some(1),
-        log_term: Some(1),
-        index: Some(stamp.seq - 1),
-        commit: Some(stamp.seq),
-        entries: vec![Entry { r#type: Some(0), term: Some(1), index: Some(stamp.seq), data }],
-        ..Message::default()
-    }
-}
-
-fn beat(from: u64, to: u64, stamp: Stamp) -> Message {
-    Message {
-        r#type: Some(MessageType::MsgHeartbeat as i32),
-        to: Some(to),
-        from: Some(from),
-        term: Some(1),
-        context: Some(stamp.payload(0, payload_bytes(stamp.seq) / 8)),
-        ..Message::default()
-    }
-}
-
-/// The load on all members, until it is ended.
-pub(crate) struct Load {
-    over: Arc<AtomicBool>,
-    threads: Vec<JoinHandle<()>>,
-}
-
-impl Load {
-    pub(crate) fn start(cores: &Cores, members: &[Arc<Member>]) -> Self {
-        let over = Arc::new(AtomicBool::new(false));
-        let threads = members
-            .iter()
-            .map(|member| {
-                let round = Signal::new();
-                spawn_task(cores, Arc::clone(member), round.clone(), Arc::clone(&over));
-                let (member, over) = (Arc::clone(member), Arc::clone(&over));
-                std::thread::spawn(move || run_thread(&member, &round, &over))
-            })
-            .collect();
-        Self { over, threads }
-    }
-
-    pub(crate) fn end(self) {
-        self.over.store(true, Ordering::Release);
-        for thread in self.threads {
-            thread.join().expect("a sender does not panic");
+        Message {
+            r#type: Some(MessageType::MsgApp as i32),
+            log_term: Some(1),
+            index: Some(index - 1),
+            entries: vec![Entry { r#type: Some(0), term: Some(1), index: Some(index), data: Some(bytes) }],
+            ..base
         }
     }
 }
 
-fn run_thread(member: &Member, round: &Signal, over: &AtomicBool) {
-    let mut sender = Sender::new(member, Class::ThreadAppend, Class::ThreadBeat);
-    while !over.load(Ordering::Acquire) {
-        sender.round(&member.transport());
+/// Starts both senders of a member. They run until its stop is complete.
+pub(super) fn start(application: &Arc<Application>, transport: &Transport) -> JoinHandle<()> {
+    let round = Signal::new();
+    spawn_task(Arc::clone(application), transport.clone(), round.clone());
+    let (application, transport) = (Arc::clone(application), transport.clone());
+    thread::spawn(move || {
+        while !application.has_stopped() {
+            send_round(&application, &transport, false);
+            round.raise();
+            thread::sleep(PAUSE);
+        }
         round.raise();
-        std::thread::sleep(PAUSE);
-    }
-    round.raise();
+    })
 }
 
-/// It outlives the member's transports: each round it takes the one that is there.
-fn spawn_task(cores: &Cores, member: Arc<Member>, round: Signal, over: Arc<AtomicBool>) {
-    let core = member.core;
+fn spawn_task(application: Arc<Application>, transport: Transport, round: Signal) {
+    let cores = application.world.cores().clone();
+    let core = application.setup.id as usize % cores.count();
     let task = move || async move {
-        let mut sender = Sender::new(&member, Class::TaskAppend, Class::TaskBeat);
-        while !over.load(Ordering::Acquire) {
+        while !application.has_stopped() {
             round.raised().await;
-            sender.round(&member.transport());
+            send_round(&application, &transport, true);
         }
     };
     cores.spawn(core, task).expect("a core");
+}
+
+/// Sends a few appends and heartbeats to every other member.
+fn send_round(application: &Application, transport: &Transport, is_from_task: bool) {
+    let Application { world, setup, .. } = application;
+    for to in world.setup.ids().filter(|&to| to != setup.id && transport.queued(to).0 < QUEUED_MAX) {
+        let all = (0..BATCH).flat_map(|_| Series::between(setup.id, to));
+        let own = all.filter(|series| series.is_from_task == is_from_task);
+        let batch: Vec<_> = own.map(|series| series.message(world.ledger.next_index(series))).collect();
+        world.ledger.record_accepted(transport.send(batch).accepted);
+    }
 }

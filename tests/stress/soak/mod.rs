@@ -1,104 +1,66 @@
-//! Members under load are stopped, disconnected, moved and misconfigured at random. Meanwhile no message is
-//! invented, duplicated or reordered; afterwards all streams recover and all resources are freed.
+//! The soak mode: one long run in which members on shared cores send Raft messages under random faults. Meanwhile no message is
+//! invented, duplicated or reordered. Afterwards all streams recover, and all resources are freed.
 //!
-//! `RAFTRING_SOAK_SECONDS=600 cargo test --release --test process soak -- --ignored --nocapture` runs it for ten minutes;
+//! `RAFTRING_SOAK_SECONDS=600 cargo test --release --test stress soak:: -- --ignored --nocapture` runs it for ten minutes.
 //! `RAFTRING_SOAK_SEED` repeats the random choices of another run.
 
-mod application;
 mod chaos;
-mod ledger;
+mod leaks;
+pub(crate) mod ledger;
 mod load;
-mod member;
-mod proxy;
-mod stamp;
+pub(crate) mod node;
 
-use std::fmt::Debug;
-use std::str::FromStr;
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use raftring::{Cores, CoresConfig};
 
 use crate::common::own_process::is_alone;
-use crate::common::{CORE_OPERATIONS, core_stats, descriptors, resident_bytes};
-use crate::counting;
-use chaos::Chaos;
-use load::{Class, Load};
-use member::{MEMBERS, Member, TIMEOUT};
-use raftring::buf::BLOCK_BYTES;
-use raftring::{CoreStats, Cores, CoresConfig};
-use raftring_testkit::{wait_until, wait_within};
+use crate::plan::{EngineKind, MemberSetup, Setup, Timeouts};
+use crate::run::Run;
+use crate::world::Stalled;
+use crate::{oracle, selected_number};
+use leaks::Baseline;
 
-/// Memory that the system allocator may retain after the load.
-const RESIDENT_TOLERANCE_BYTES: usize = 16 << 20;
+const MEMBERS: u64 = 5;
 
-/// Memory that may stay allocated after all members stopped, besides pooled blocks: two cores with their
-/// tables at maximum size.
-const LIVE_TOLERANCE_BYTES: usize = 4 << 20;
+const DURATION_DEFAULT: Duration = Duration::from_secs(20);
 
-fn setting<T: FromStr<Err: Debug>>(name: &str, default: T) -> T {
-    std::env::var(name).map_or(default, |text| text.parse().expect(name))
-}
+/// This limits each wait. It is twice the longest delay of a peer that reconnects too often (30 s).
+const TIMEOUT: Duration = Duration::from_secs(60);
 
-fn stats(cores: &Cores) -> Vec<CoreStats> {
-    (0..cores.count()).map(|core| core_stats(cores, core)).collect()
-}
-
-fn blocks_kept_bytes(core: &CoreStats) -> usize {
-    core.blocks.idle.iter().zip(BLOCK_BYTES).map(|(count, bytes)| count * bytes).sum()
-}
-
-fn start_members(cores: &Cores) -> Vec<Arc<Member>> {
-    let members: Vec<_> = (1..=MEMBERS).map(|id| Member::start(id, cores)).collect();
-    for (member, other) in pairs(&members) {
-        member.add(other);
+fn setup() -> Setup {
+    let member = |id| MemberSetup {
+        id,
+        kind: EngineKind::Raft,
+        uses_epoll: false,
+        compresses: false,
+        has_small_queues: false,
+        collects_batches: false,
+        returns_at_once: false,
+    };
+    Setup {
+        members: (1..=MEMBERS).map(member).collect(),
+        flows: Vec::new(),
+        has_tls: false,
+        has_proxies: true,
+        // The buffers are small, so that a held connection soon blocks its sender.
+        proxy_buffer_bytes: Some(64 << 10),
+        has_injections: false,
+        timeouts: Timeouts::Default,
+        patience: TIMEOUT,
     }
-    members
 }
 
-/// Every member with every other.
-fn pairs(members: &[Arc<Member>]) -> impl Iterator<Item = (&Arc<Member>, &Arc<Member>)> {
-    let others = move |member: &Arc<Member>| {
-        let id = member.id;
-        members.iter().filter(move |other| other.id != id)
-    };
-    members.iter().flat_map(move |member| others(member).map(move |other| (member, other)))
-}
-
-/// Number of messages of each class that arrived over each link on the intended stream.
-fn counts(members: &[Arc<Member>]) -> Vec<u64> {
-    let of_pair = |(to, from): (&Arc<Member>, &Arc<Member>)| {
-        let ledger = to.application.ledger();
-        Class::ALL.map(|class| ledger.count(from.id, class))
-    };
-    pairs(members).flat_map(of_pair).collect()
-}
-
-/// Waits until more messages of each class have arrived over each link.
-fn wait_for_flow(members: &[Arc<Member>]) {
-    let before = counts(members);
-    let deadline = Instant::now() + TIMEOUT;
-    wait_until("messages flow on every link and stream", || {
-        let all = pairs(members).flat_map(|(to, from)| Class::ALL.map(|class| (from, to, class)));
-        let stalled = all.zip(counts(members)).zip(&before).find(|((_, now), before)| now <= *before);
-        let Some((((from, to, class), _), _)) = stalled else { return true };
-        assert!(
-            Instant::now() < deadline,
-            "no {class:?} flows from {} to {}\n{}\n{}",
-            from.id,
-            to.id,
-            from.describe(to),
-            to.describe(from)
-        );
-        false
-    });
-}
-
-fn faults(members: &[Arc<Member>]) -> Vec<String> {
-    members.iter().flat_map(|member| member.application.ledger().faults.clone()).collect()
-}
-
-fn sum(members: &[Arc<Member>], of: impl Fn(&Member) -> u64) -> u64 {
-    members.iter().map(|member| of(member)).sum()
+/// Waits until each sender's messages arrive on each stream.
+fn await_new_messages(run: &Run) -> Result<(), Stalled> {
+    let ledger = &run.world.ledger;
+    let before = ledger.arrivals();
+    let obstacle = || ledger.first_stalled(&before).map(|series| format!("{series:?}"));
+    run.world.wait("Raft messages flow on every stream", obstacle).inspect_err(|_| {
+        for (by, peer) in run.world.setup.pairs() {
+            println!("member {by} reports of {peer}: {:?}", run.members[&by].transport.peer_stats(peer));
+        }
+    })
 }
 
 #[test]
@@ -107,58 +69,29 @@ fn members_recover_from_random_faults_and_leak_nothing() {
     if !is_alone() {
         return;
     }
-    let time = Duration::from_secs(setting("RAFTRING_SOAK_SECONDS", 20));
-    let seed = setting("RAFTRING_SOAK_SEED", rand::random());
-    println!("{} s with RAFTRING_SOAK_SEED={seed}", time.as_secs());
-    let cores = Cores::start(&CoresConfig::default()).expect("cores start");
-    let (descriptors_before, live_before) = (descriptors(), counting::live_bytes());
+    let duration = selected_number("RAFTRING_SOAK_SECONDS").map_or(DURATION_DEFAULT, Duration::from_secs);
+    let seed = selected_number("RAFTRING_SOAK_SEED").unwrap_or_else(rand::random);
+    println!("{} s with RAFTRING_SOAK_SEED={seed}", duration.as_secs());
+    let cores = Cores::start(&CoresConfig::default()).expect("the cores start");
+    let mut baseline = Baseline::measure();
 
-    let members = start_members(&cores);
-    let load = Load::start(&cores, &members);
-    wait_for_flow(&members);
-    counting::trim();
-    let resident_before = resident_bytes();
-    let mut chaos = Chaos::new(&cores, &members, seed);
-    chaos.run(time);
-    let healing = Instant::now();
-    wait_for_flow(&members);
-    println!("{}; all recovered within {:?}", chaos.report(), healing.elapsed());
+    let setup = setup();
+    let mut history = Run::start(&setup, Some(&cores)).complete(|run| {
+        await_new_messages(run)?;
+        baseline.measure_under_load();
+        chaos::run(run, seed, duration)?;
+        await_new_messages(run)?;
+        run.stop_all()?;
+        run.world.ledger.check_totals(&run.world);
+        Ok(())
+    });
+    oracle::check(&setup, &mut history);
+    println!("{:#?}", history.tally);
+    assert!(history.violations.is_empty(), "{}", oracle::evidence(seed, &setup, &history));
 
-    load.end();
-    members.iter().for_each(|member| member.stop());
-    let delivered = sum(&members, |member| member.application.ledger().total());
-    let accepted = sum(&members, |member| member.accepted.load(Ordering::Relaxed));
-    let panics = sum(&members, |member| member.application.panics.load(Ordering::Relaxed));
-    let left = sum(&members, |member| member.application.left.load(Ordering::Relaxed));
-    println!("{delivered} of {accepted} accepted messages delivered; {panics} panics, {left} batches left");
-    assert_eq!(faults(&members), Vec::<String>::new());
-    assert!(delivered <= accepted);
-
-    drop(members);
-    wait_within(TIMEOUT, "the senders' tasks end", || stats(&cores).iter().all(|core| core.tasks == 0));
-    wait_within(TIMEOUT, "descriptors are closed", || descriptors() <= descriptors_before);
-    let after = stats(&cores);
-    for core in &after {
-        assert_eq!(core.blocks.out_bytes(), 0, "blocks out");
-        assert_eq!(core.operations, CORE_OPERATIONS);
-    }
-    let count = |of: fn(&CoreStats) -> usize| after.iter().map(of).sum::<usize>();
-    println!(
-        "descriptors {descriptors_before} before, {} after; tasks {}, blocks {} bytes, operations {} after",
-        descriptors(),
-        count(|core| core.tasks),
-        count(|core| core.blocks.out_bytes()),
-        count(|core| core.operations)
-    );
-    assert_eq!(after.iter().map(|core| core.panics).sum::<u64>(), panics, "only planted panics");
-    // Blocks above the largest size are not in the statistics. Pools free them while they are idle.
-    let kept = || stats(&cores).iter().map(blocks_kept_bytes).sum::<usize>();
-    let live = || counting::live_bytes().saturating_sub(live_before + kept());
-    wait_within(TIMEOUT, "memory is freed", || live() < LIVE_TOLERANCE_BYTES);
-    let (live, kept) = (live(), kept());
-    counting::trim();
-    let resident = resident_bytes();
-    println!("pools keep {} KiB; {} KiB more are allocated than before", kept >> 10, live >> 10);
-    println!("resident before {} KiB, after {} KiB", resident_before >> 10, resident >> 10);
-    assert!(resident < resident_before + kept + RESIDENT_TOLERANCE_BYTES, "memory comes back");
+    let planted_panics = history.tally.get(node::PLANTED_PANICS);
+    drop(history);
+    baseline.assert_no_leaks(&cores);
+    let panics: u64 = leaks::stats(&cores).iter().map(|core| core.panics).sum();
+    assert_eq!(panics, planted_panics as u64, "the cores have caught only the planted panics");
 }
