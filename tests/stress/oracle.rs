@@ -8,7 +8,7 @@ use crate::losses::{LostMessage, Resumption};
 use crate::plan::{EngineKind, FlowId, PRIORITIES, Setup};
 
 /// A failure prints this many lines of the timeline before a violation, and as many after it.
-const CONTEXT_LINES: usize = 30;
+pub(crate) const CONTEXT_LINES: usize = 30;
 
 /// Adds the violations and counts that only the whole history shows.
 pub(crate) fn check(setup: &Setup, history: &mut History) {

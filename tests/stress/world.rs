@@ -9,6 +9,7 @@ use raftring::Cores;
 
 use crate::flow::Flow;
 use crate::history::{History, Note, Violation, tick};
+use crate::oracle::CONTEXT_LINES;
 use crate::plan::{EngineKind, FlowId, Id, Setup, ms};
 use crate::soak::ledger::Ledger;
 
@@ -57,6 +58,15 @@ impl World {
 
     pub(crate) fn note(&self, text: String) {
         self.history().notes.push(Note { at: tick(), time: Instant::now(), text });
+    }
+
+    /// Drops the notes that no failure would print, so that a long run does not grow.
+    pub(crate) fn forget_old_notes(&self) {
+        let mut history = self.history();
+        if history.violations.is_empty() {
+            let count = history.notes.len().saturating_sub(CONTEXT_LINES);
+            history.notes.drain(..count);
+        }
     }
 
     pub(crate) fn count(&self, what: &str) {

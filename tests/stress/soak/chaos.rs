@@ -82,6 +82,7 @@ pub(super) fn run(run: &mut Run, seed: u64, duration: Duration) -> Result<(), St
         let fault = Fault { kind: pick(&mut chaos.random, &KINDS), by, peer };
         // If a call of the transport hangs, this line shows the fault.
         println!("{:>8.3?} {fault:?}", began.elapsed());
+        chaos.run.world.forget_old_notes();
         chaos.begin(fault)?;
         in_force.push_back(fault);
         if in_force.len() > IN_FORCE_MAX {
