@@ -82,6 +82,16 @@ pub(crate) fn trim() {
     }
 }
 
+/// Keeps glibc's threshold for returning free memory at its initial value. glibc otherwise raises it whenever a large block is
+/// freed, and [`trim`] does not return the free end of a thread's arena.
+pub(crate) fn fix_trim_threshold() {
+    #[cfg(target_env = "gnu")]
+    // SAFETY: it takes no pointer, and only sets a parameter of the allocator.
+    unsafe {
+        libc::mallopt(libc::M_TRIM_THRESHOLD, 128 << 10);
+    }
+}
+
 /// The system's allocator, counted.
 pub(crate) struct Counting;
 

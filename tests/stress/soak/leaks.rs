@@ -27,6 +27,7 @@ pub(super) struct Baseline {
 
 impl Baseline {
     pub(super) fn measure() -> Self {
+        counting::fix_trim_threshold();
         // The process keeps the filling, and the descriptor that claims its addresses, until it exits.
         LazyLock::force(&payload::FILLING);
         own_host();
