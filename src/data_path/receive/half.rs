@@ -186,7 +186,7 @@ impl ReceiveHalf {
         Progress::Refused
     }
 
-    #[inline(always)]
+    #[inline]
     fn receive(
         &self,
         state: &mut ReceiveState,
@@ -257,7 +257,7 @@ impl<A: TakesInput> Recipient for DirectDelivery<'_, A> {
         self.half.signal.raise();
     }
 
-    #[inline(always)]
+    #[inline]
     fn deliver(&mut self, arrival: Arrival, batch: &mut Batch) -> bool {
         if !self.half.needs_core() {
             self.application.take_bytes(&mut batch.bytes);

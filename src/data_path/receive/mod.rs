@@ -190,7 +190,7 @@ impl Receiver {
     }
 
     /// Counts the batch, and rejects the Raft messages that the application must not get. An engine takes none.
-    #[inline(always)]
+    #[inline]
     fn screen(&mut self, read_at: Instant, batch: &mut Batch, received: Received) -> Arrival {
         let decoded_at = self.count(read_at, batch.count(), received);
         let has_only_appends = received.screened == batch.count() && !self.transport.application.is_engine();

@@ -26,7 +26,7 @@ pub(super) enum Queue {
 }
 
 /// Applies the receiver's checks to a message that the member `local` sends. The other kinds have no form that could be wrong.
-#[inline(always)]
+#[inline]
 pub(super) fn check_form(frame: FrameRef<'_>, local: MemberId) -> Result<(), DropReason> {
     let (message, from) = match frame {
         _ if !Rule::FormIsChecked.holds() => return Ok(()),
@@ -46,7 +46,7 @@ pub(super) fn check_form(frame: FrameRef<'_>, local: MemberId) -> Result<(), Dro
     })
 }
 
-#[inline(always)]
+#[inline]
 fn fits_frame(frame: FrameRef<'_>, limits: &FrameLimits) -> bool {
     match frame {
         FrameRef::Raft(message) | FrameRef::Group(_, message) => {
@@ -58,7 +58,7 @@ fn fits_frame(frame: FrameRef<'_>, limits: &FrameLimits) -> bool {
 }
 
 /// The queue for a message, or the reason to drop it. A stream checks its connection itself, when it takes the message.
-#[inline(always)]
+#[inline]
 pub(super) fn queue(peer: &PeerShared, frame: FrameRef<'_>, config: &Config) -> Result<Queue, DropReason> {
     if !fits_frame(frame, &config.frames) && Rule::FrameMustFit.holds() {
         return Err(DropReason::TooLarge);
@@ -73,7 +73,7 @@ pub(super) fn queue(peer: &PeerShared, frame: FrameRef<'_>, config: &Config) -> 
     }
 }
 
-#[inline(always)]
+#[inline]
 fn raft_queue(peer: &PeerShared, kind: MessageType, config: &Config) -> Result<Queue, DropReason> {
     if peer.is_engine() {
         return Err(DropReason::Unsupported);

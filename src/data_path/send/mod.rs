@@ -69,7 +69,7 @@ struct SendGuards<'p> {
 }
 
 impl<'p> SendGuards<'p> {
-    #[inline(always)]
+    #[inline]
     fn of(&mut self, peer: &'p PeerShared, kind: StreamKind) -> &mut SendGuard<'p> {
         match &mut self.senders[kind as usize] {
             Some(guard) => guard,
@@ -145,7 +145,7 @@ impl<'a> SendCall<'a> {
     }
 
     /// Sends a request, a response or the bytes of an engine, or returns why that was dropped.
-    #[inline(always)]
+    #[inline]
     pub(crate) fn send_frame(
         mut self,
         peer: &Arc<PeerShared>,
@@ -253,7 +253,7 @@ impl<'a> SendCall<'a> {
         checked.is_ok()
     }
 
-    #[inline(always)]
+    #[inline]
     fn push_through_faults<'p>(
         &mut self,
         peer: &'p PeerShared,
@@ -279,7 +279,7 @@ impl<'a> SendCall<'a> {
     }
 
     /// Pushes a message into its stream or the pipeline.
-    #[inline(always)]
+    #[inline]
     fn push<'p>(&mut self, peer: &'p PeerShared, guards: &mut SendGuards<'p>, message: impl Outgoing) {
         let dropped = Dropped::of(message.view());
         let pushed = match queue(peer, message.view(), &self.transport.config) {
@@ -314,7 +314,7 @@ impl<'a> SendCall<'a> {
         self.current_core.as_ref().filter(|core| Arc::ptr_eq(&core.shared, &peer.core))
     }
 
-    #[inline(always)]
+    #[inline]
     fn finish_run(&mut self, peer: &Arc<PeerShared>, guards: &mut SendGuards<'_>) {
         if guards.pipeline {
             self.notify_pipeline(peer);
@@ -455,7 +455,7 @@ struct Dropped {
 }
 
 impl Dropped {
-    #[inline(always)]
+    #[inline]
     fn of(frame: FrameRef<'_>) -> Self {
         let report_to = match frame {
             FrameRef::Raft(_) | FrameRef::Rpc(_) => ReportTo::Raft,

@@ -224,7 +224,7 @@ impl StreamSender {
     }
 
     /// Begins a run of messages from one thread.
-    #[inline(always)]
+    #[inline]
     pub(crate) fn begin_run(&self) -> SendGuard<'_> {
         let state = self.state.try_lock().map(|mut state| {
             if Rule::QueuedGoFirst.holds() {
@@ -292,7 +292,7 @@ impl SendGuard<'_> {
     }
 
     /// Encodes a message, or queues it.
-    #[inline(always)]
+    #[inline]
     pub(crate) fn push(&mut self, message: impl Outgoing) -> Result<(), DropReason> {
         let sender = self.sender;
         if let Some(writer) = self.free_writer() {
@@ -321,7 +321,7 @@ impl SendGuard<'_> {
     }
 
     /// Flushes what can be sent now, and returns the work that is left to the core.
-    #[inline(always)]
+    #[inline]
     pub(crate) fn finish(&mut self, by: Sender) -> Remaining {
         let Self { sender, is_first, queued, .. } = *self;
         let mut remaining = Remaining::Nothing;

@@ -127,7 +127,7 @@ impl SendState {
     }
 
     /// Closes the chain if there is something to write and no write is in flight.
-    #[inline(always)]
+    #[inline]
     fn begin_write(&mut self, queue: &SendQueue<Frame>) -> bool {
         if queue.is_empty() || self.writer.awaits_credit() {
             self.writer.queue_drained();
@@ -143,7 +143,7 @@ impl SendState {
     }
 
     /// At the end of a run: writes it now, or leaves it to the core, as the [`WritePolicy`] decides.
-    #[inline(always)]
+    #[inline]
     pub(super) fn flush(&mut self, queue: &SendQueue<Frame>, sender: Sender) -> Remaining {
         self.encode_queued(queue);
         let bytes = self.writer.unflushed_bytes();
@@ -181,7 +181,7 @@ impl SendState {
         remaining
     }
 
-    #[inline(always)]
+    #[inline]
     fn follow(&mut self, write: Write, queue: &SendQueue<Frame>) -> Remaining {
         match write {
             Write::Here if self.send_directly(queue) => Remaining::Nothing,
@@ -273,7 +273,7 @@ impl SendState {
         self.writer.exchange_chain(self.spare.take().unwrap_or_default())
     }
 
-    #[inline(always)]
+    #[inline]
     fn note_written(&mut self) {
         if let Some(flushed) = self.writer.in_flight() {
             self.meter.written(flushed);
