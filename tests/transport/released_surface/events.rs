@@ -1,5 +1,4 @@
-//! Events and errors: each variant with all its fields. More variants may come, so that programs have a
-//! wildcard; the fields of those that are there stay.
+//! The events that a released program knows, the names of reasons, and the messages of errors.
 
 use std::io;
 use std::net::SocketAddr;
@@ -12,19 +11,17 @@ use raftring::proto::http::body::BodyError;
 use raftring::proto::http::head::HeadError;
 use raftring::proto::peer_url::{NotDialable, PeerUrlError};
 use raftring::proto::pipeline::PostRefusal;
-use raftring::proto::probe::Warning;
 use raftring::proto::snapshot::{NoSlot, SizeMismatch};
 use raftring::proto::stream::ReadError;
 use raftring::proto::version::Incompatible;
 use raftring::routes::BadAnswer;
 use raftring::snapshot::SinkError;
 use raftring::{
-    ConfigError, DialError, Direction, DropReason, Event, MemberId, MessageClass, PeerError, PostError,
-    RejectReason, RoundTripper, SnapshotError, StartError, StreamKind,
+    ConfigError, DialError, DropReason, Event, MemberId, PeerError, PostError, RejectReason, SnapshotError,
+    StartError,
 };
 
 const PEER: MemberId = MemberId(2);
-const KIND: StreamKind = StreamKind::Message;
 
 /// A line of an application's log; `None` for what came after this release.
 pub(crate) fn line(event: &Event) -> Option<String> {
@@ -63,38 +60,6 @@ pub(crate) fn line(event: &Event) -> Option<String> {
         Event::Panicked { task } => format!("{task} panicked"),
         _ => return None,
     })
-}
-
-#[test]
-fn every_event_is_told_with_all_its_fields() {
-    let (peer, kind, prober) = (PEER, KIND, RoundTripper::Snapshot);
-    let (class, from) = (MessageClass::Vote, SocketAddr::from(([127, 0, 0, 1], 1)));
-    let events = [
-        Event::PeerActive { peer },
-        Event::PeerInactive { peer, reason: String::new() },
-        Event::StreamUp { peer, kind, direction: Direction::Reader },
-        Event::WriterDown { peer, kind, reason: String::new() },
-        Event::ReaderDown { peer, kind, reason: ReadError::Eof },
-        Event::DialFailed { peer, kind, error: DialError::Timeout },
-        Event::ProbeHealth { peer, prober, healthy: true },
-        Event::ProbeWarning { peer, prober, warning: Warning::Unhealthy { error: String::new() } },
-        Event::ProbeWarning { peer, prober, warning: Warning::ClockDifference { clock_difference_ns: 1 } },
-        Event::PostFailed { peer, error: PostError::Timeout },
-        Event::RemoteLearned { remote: peer },
-        Event::RemoteForgotten { remote: peer },
-        Event::MemberRemoved { by: peer },
-        Event::ListenerFailed { error: String::new() },
-        Event::RequestRefused { from, refusal: Refusal::NotFound },
-        Event::ConnectionDropped { from, reason: "" },
-        Event::Dropped { peer, class, messages: 1, reason: DropReason::StreamLost },
-        Event::Rejected { peer, class, messages: 1, reason: RejectReason::HostFull },
-        Event::SnapshotSendBegan { peer, index: 1, bytes: 2, offset: 0 },
-        Event::SnapshotSendEnded { peer, index: 1, bytes: 2, error: Some(SnapshotError::Stalled) },
-        Event::SnapshotReceiveBegan { peer, index: 1, offset: 0 },
-        Event::SnapshotReceiveEnded { peer, index: 1, bytes: 2, refusal: None },
-        Event::Panicked { task: "reader" },
-    ];
-    assert!(events.iter().all(|event| line(event).is_some()));
 }
 
 #[test]

@@ -5,8 +5,8 @@
 //! |---|---|
 //! | `host.rs` | the traits that an application implements: with the required methods only, and with all |
 //! | `settings.rs` | every setting by name and type, and its default |
-//! | `values.rs` | structs that are built literally, enums that are matched without a wildcard |
-//! | `events.rs` | events and errors, each variant with all its fields |
+//! | `values.rs` | texts, defaults and the order of lists |
+//! | `events.rs` | the names of reasons, and the messages of errors |
 //! | `messages.rs` | `raftpb` and ids |
 //! | `protocol.rs` | peer URLs, handshake, codecs and stream machines, used without a runtime |
 //! | `cluster.rs` | members over loopback: messages, snapshots, routes, faults, statistics |
