@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use raftring::cores::{PinError, Refused};
 use raftring::proto::codec::{DecodeError, Implausible};
-use raftring::proto::handshake::{DialRefusal, Precondition, Refusal};
+use raftring::proto::handshake::{DialRefusal, Precondition};
 use raftring::proto::http::body::BodyError;
 use raftring::proto::http::head::HeadError;
 use raftring::proto::peer_url::{NotDialable, PeerUrlError};
