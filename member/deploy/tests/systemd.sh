@@ -113,7 +113,7 @@ a_member_ignores_sighup_and_stops_cleanly() {
 a_rolling_restart_works() {
     local before
     before=$(property 10.0.0.3 MainPID)
-    run_printed 'sudo systemctl restart kv' member/operations.md
+    run_printed 'sudo systemctl restart kv' member/docs/operations.md
     prints "!($before)" property 10.0.0.3 MainPID
 }
 
