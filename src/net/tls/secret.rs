@@ -9,7 +9,6 @@
 //! so names, addresses and clocks do not matter.
 
 use std::collections::BTreeSet;
-use std::path::Path;
 
 use rcgen::{CertificateParams, DistinguishedName, DnType, KeyPair, PKCS_ED25519, PublicKeyData};
 use rustls::crypto::CryptoProvider;
@@ -76,8 +75,8 @@ pub(super) fn derive(
 ) -> Result<(CertifiedKey, AcceptedKeys), TlsFileError> {
     let text = Tls::pem_text(file.contents());
     let secrets = Vec::from_iter(text.lines().filter(|line| !line.is_empty()));
-    if secrets.iter().any(|secret| Path::new(secret).exists()) {
-        return Err(file.error("it is the path of a file: give that path to `Tls::from_secret_file`"));
+    if secrets.iter().any(|secret| is_like_path(secret)) {
+        return Err(file.error("it looks like the path of a file: give that path to `Tls::from_secret_file`"));
     }
     check_strength(&secrets).map_err(|problem| file.error(format!("{problem}: {HOW_TO_MAKE}")))?;
     let keys = Vec::from_iter(secrets.iter().map(|secret| derive_key(secret, provider)));
@@ -89,6 +88,12 @@ pub(super) fn derive(
     let own = CertifiedKey::from_der(vec![certificate.into()], key.into(), provider);
     let accepted = AcceptedKeys(keys.iter().map(KeyPair::subject_public_key_info).collect());
     Ok((own.expect("both providers have Ed25519"), accepted))
+}
+
+/// This does not ask the file system, whose audit log or server would learn the secret. Base64 has slashes too, but no dots, and
+/// fewer than one of ten million random secrets in it lack a capital letter.
+fn is_like_path(secret: &str) -> bool {
+    secret.contains('/') && (secret.contains('.') || !secret.bytes().any(|byte| byte.is_ascii_uppercase()))
 }
 
 /// The problem never quotes a secret.

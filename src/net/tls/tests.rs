@@ -767,7 +767,10 @@ fn a_weak_secret_is_refused_and_none_is_printed() {
     let error = mistaken.validate().expect_err("it is no file");
     assert!(!format!("{error} {error:?} {mistaken:?} {:?}", Tls::from_secret(SECRET)).contains("0123"));
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/src/net/tls/secret.rs");
-    assert_error(&Tls::from_secret(path), &["path of a file", "from_secret_file"]);
+    for path in [path, "/run/secrets/raftring/not-mounted-yet"] {
+        assert_error(&Tls::from_secret(path), &["path of a file", "from_secret_file"]);
+    }
+    assert_eq!(Tls::from_secret("/q7Vn2+Xk0/Lw9sRb4TzYc1mHd8uEa5JfGp3oNi6WxA=").validate(), Ok(()));
     assert_error(&Tls::from_secret_file(format!("{path}.d/not/mounted")), &["not/mounted"]);
     assert_error(
         &Tls { insecure: true, ..Tls::from_secret(SECRET) },
