@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::thread::{self, JoinHandle, Thread};
+use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow, ensure};
@@ -37,11 +37,9 @@ pub(crate) struct Group {
 }
 
 /// What the leader has applied.
+#[derive(Default)]
 struct Progress {
     writes: AtomicU64,
-    /// The number that is waited for.
-    goal: AtomicU64,
-    observer: Thread,
     is_over: AtomicBool,
 }
 
@@ -64,12 +62,7 @@ struct Node {
 
 impl Group {
     pub(crate) fn start(followers: usize, clients: usize, start: Start, medium: Medium) -> Result<Self> {
-        let progress = Arc::new(Progress {
-            writes: AtomicU64::new(0),
-            goal: AtomicU64::new(u64::MAX),
-            observer: thread::current(),
-            is_over: AtomicBool::new(false),
-        });
+        let progress = Arc::<Progress>::default();
         let count = followers as u64 + 1;
         let member = |id| Member::new(id, count, clients, medium, &progress).map(Arc::new);
         let members = (1..=count).map(member).collect::<Result<Vec<_>>>()?;
@@ -83,23 +76,21 @@ impl Group {
         threads.push(thread::spawn(move || leader.tick()));
         let group = Self { stop_transports, members, threads, progress };
         // Every follower is up to date before anything is measured.
-        group.wait_for(clients as u64);
+        group.wait_until(|| group.writes() >= 4 * clients as u64);
         group.wait_until(|| group.members[0].lock().has_all_followers());
         Ok(group)
     }
 
-    /// Waits until the leader has applied this many more writes.
-    pub(crate) fn wait_for(&self, writes: u64) {
-        let goal = self.progress.writes.load(Ordering::SeqCst) + writes;
-        self.progress.goal.store(goal, Ordering::SeqCst);
-        self.wait_until(|| self.progress.writes.load(Ordering::SeqCst) >= goal);
+    /// Returns the number of writes that the leader has applied.
+    pub(crate) fn writes(&self) -> u64 {
+        self.progress.writes.load(Ordering::Relaxed)
     }
 
     fn wait_until(&self, is_done: impl Fn() -> bool) {
         let deadline = Instant::now() + WAIT_MAX;
         while !is_done() {
             assert!(Instant::now() < deadline, "the group does not make progress");
-            thread::park_timeout(TICK);
+            thread::sleep(TICK);
         }
     }
 
@@ -208,7 +199,7 @@ impl Member {
             // A new leader begins with an empty entry.
             let writes = entries.iter().filter(|entry| !entry.data.is_empty()).count();
             node.proposed -= writes;
-            self.progress.add(writes as u64);
+            self.progress.writes.fetch_add(writes as u64, Ordering::Relaxed);
         }
     }
 
@@ -257,15 +248,5 @@ impl Node {
     fn has_all_followers(&self) -> bool {
         let (slowest, commit) = self.slowest_and_commit();
         slowest + 4 * self.clients as u64 >= commit
-    }
-}
-
-impl Progress {
-    fn add(&self, writes: u64) {
-        let sum = self.writes.fetch_add(writes, Ordering::SeqCst) + writes;
-        let goal = self.goal.load(Ordering::SeqCst);
-        if sum >= goal && self.goal.swap(u64::MAX, Ordering::SeqCst) != u64::MAX {
-            self.observer.unpark();
-        }
     }
 }

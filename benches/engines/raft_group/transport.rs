@@ -17,7 +17,7 @@ use raftring_perf::affinity;
 use raftring_perf::floor::link::{Wait, connect};
 use raftring_perf::inbox::Inbox;
 use raftring_perf_tcp::codec::Codec;
-use raftring_perf_tcp::{End, Incoming, Outbox, Share, on_tokio};
+use raftring_perf_tcp::{End, Incoming, Outbox, Share, on_tokio, poll_time, tuned};
 
 use crate::member::{LEADER, Member};
 
@@ -29,10 +29,11 @@ pub(crate) type Start = fn(&[usize], &[Arc<Member>]) -> Result<Stop>;
 /// Closes the connections, and waits for their threads.
 pub(crate) type Stop = Box<dyn FnOnce() -> Result<()>>;
 
-pub(crate) const TRANSPORTS: [(&str, Start); 4] = [
+pub(crate) const TRANSPORTS: [(&str, Start); 5] = [
     ("raftring", start_raftring),
-    ("tonic", |cpus, members| start_streams(cpus, members, raftring_perf_tonic::serve)),
-    ("plain TCP", |cpus, members| start_streams(cpus, members, on_tokio::serve)),
+    ("tonic", |cpus, members| start_streams(cpus, members, Codec::Prost, raftring_perf_tonic::serve)),
+    ("plain TCP", |cpus, members| start_streams(cpus, members, Codec::Prost, on_tokio::serve)),
+    ("tuned TCP", |cpus, members| start_streams(cpus, members, Codec::FixedWidth, serve_tuned)),
     ("no network", start_queues),
 ];
 
@@ -92,16 +93,21 @@ fn start_raftring(cpus: &[usize], members: &[Arc<Member>]) -> Result<Stop> {
 }
 
 /// Connections of the baselines, each with its ends on the CPUs where raftring has them.
-fn start_streams(cpus: &[usize], members: &[Arc<Member>], serve: fn(Share) -> Result<()>) -> Result<Stop> {
+fn start_streams(
+    cpus: &[usize],
+    members: &[Arc<Member>],
+    codec: Codec,
+    serve: fn(Share) -> Result<()>,
+) -> Result<Stop> {
     let mut shares: Vec<Share> = cpus.iter().map(|_| Share::default()).collect();
     let (mut sockets, mut outboxes) = (Vec::new(), vec![Arc::default()]);
     for follower in &members[1..] {
         let (near, far) = connect(Wait::Park)?;
         sockets.extend([near.try_clone()?, far.try_clone()?]);
-        let (to_follower, to_leader) = (Arc::<Outbox>::default(), Arc::<Outbox>::default());
+        let (to_follower, to_leader) = (Arc::new(Outbox::new(codec)), Arc::new(Outbox::new(codec)));
         outboxes.push(Arc::clone(&to_follower));
-        shares[0].ends.push(end(near, &members[0], to_follower));
-        shares[core_of(follower.id, cpus.len())].ends.push(end(far, follower, Arc::clone(&to_leader)));
+        shares[0].ends.push(end(near, &members[0], codec, to_follower));
+        shares[core_of(follower.id, cpus.len())].ends.push(end(far, follower, codec, Arc::clone(&to_leader)));
         follower.connect(Sender::Streams(vec![to_leader]));
     }
     members[0].connect(Sender::Streams(outboxes));
@@ -112,6 +118,11 @@ fn start_streams(cpus: &[usize], members: &[Arc<Member>], serve: fn(Share) -> Re
         sockets.iter().for_each(|socket| _ = socket.shutdown(Shutdown::Both));
         join(threads)
     }))
+}
+
+/// An idle thread of the tuned baseline polls for as long as one of raftring may.
+fn serve_tuned(share: Share) -> Result<()> {
+    tuned::serve(Share { poll_time: poll_time(CoresConfig::default().spin), ..share })
 }
 
 /// One thread for each CPU, which runs the members that raftring has there.
@@ -140,11 +151,10 @@ fn start_queues(cpus: &[usize], members: &[Arc<Member>]) -> Result<Stop> {
     }))
 }
 
-fn end(socket: TcpStream, member: &Arc<Member>, outbox: Arc<Outbox>) -> End {
+fn end(socket: TcpStream, member: &Arc<Member>, codec: Codec, outbox: Arc<Outbox>) -> End {
     let receiver = Arc::clone(member);
-    let incoming = Incoming::new(Codec::Prost, move |messages| {
-        receiver.receive(messages.iter_mut().map(std::mem::take))
-    });
+    let incoming =
+        Incoming::new(codec, move |messages| receiver.receive(messages.iter_mut().map(std::mem::take)));
     End { socket, is_leaders: member.id == LEADER, outbox, incoming }
 }
 

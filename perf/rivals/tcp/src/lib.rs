@@ -198,7 +198,9 @@ fn join(threads: Vec<JoinHandle<Result<()>>>) -> Result<()> {
     threads.into_iter().try_for_each(|thread| thread.join().map_err(|_| anyhow!("a thread panicked"))?)
 }
 
-const fn poll_time(spin: Spin) -> Option<Duration> {
+/// Returns how long an idle thread may poll under this policy.
+#[must_use]
+pub const fn poll_time(spin: Spin) -> Option<Duration> {
     match spin {
         Spin::Never => None,
         Spin::Adaptive(time) | Spin::Always(time) => Some(time),
@@ -254,9 +256,7 @@ impl Member {
             mode: plan.mode,
             meter: Arc::clone(meter),
             circles: rtt::Leader::new(plan, meter),
-            outboxes: others
-                .map(|other| (member_id(other), Arc::new(Outbox { codec, ..Outbox::default() })))
-                .collect(),
+            outboxes: others.map(|other| (member_id(other), Arc::new(Outbox::new(codec)))).collect(),
             inbox: (plan.mode != Mode::Push && plan.host == Host::Thread).then(Inbox::default),
             owns_sent: number == 0 && plan.send == Sending::Owned,
             owns_received: plan.receive == plan::Receive::Owned,
@@ -309,6 +309,12 @@ pub struct Outbox {
 }
 
 impl Outbox {
+    /// Returns an empty outbox that encodes with `codec`.
+    #[must_use]
+    pub fn new(codec: Codec) -> Self {
+        Self { codec, ..Self::default() }
+    }
+
     /// Sets how the writer is woken, before it first calls [`Self::take`].
     ///
     /// # Panics

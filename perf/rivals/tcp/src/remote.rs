@@ -75,7 +75,7 @@ pub(crate) fn follow(tcp: Tcp, run: &Run, place: Place) -> Result<Stop> {
         }
         let follower = Arc::new(Follower {
             messages: Messages::of(0, run.entries_per_message),
-            outbox: Arc::new(Outbox { codec: tcp.codec, ..Outbox::default() }),
+            outbox: Arc::new(Outbox::new(tcp.codec)),
             inbox: (run.host == Host::Thread).then(Inbox::default),
             owns_received: run.receive == Receive::Owned,
             received: AtomicU64::new(0),
