@@ -1,8 +1,8 @@
 # Rolling upgrades: programs built from earlier releases run beside today's.
 
-# The tests that need a real build of a release before 0.7.0. Only the step `old_upgrades` runs them.
-old_upgrades=(before_0_7:: upgrades::members_of_the_release)
-without_old_upgrades=(--skip "${old_upgrades[0]}" --skip "${old_upgrades[1]}")
+# The tests that need a real build of another release than 0.7.0. Only the step `old_upgrades` runs them.
+old_upgrades=(before_0_7:: upgrades::members_of_the_release with_0_8::)
+without_old_upgrades=(--skip "${old_upgrades[0]}" --skip "${old_upgrades[1]}" --skip "${old_upgrades[2]}")
 
 # The commit of 0.7.0. The programs of all releases join its workspace, so that they share their dependencies.
 # tests/kit/src/release.rs has the same commits.
@@ -119,9 +119,11 @@ step_build_first_release() {
     export RAFTRING_RELEASED_SERVER=$source/target/debug/raft_server
 }
 
-# Builds the programs of 0.2.0 to 0.6.0 too.
+# Builds the programs of 0.2.0 to 0.6.0 and of 0.8.0 too.
 step_build_old_releases() {
     add_latest_release &&
+        add_release 9aaea501 member/ctl/examples/released_server.rs &&
+        add_its_own 9aaea501 ctl member/ctl &&
         add_release 4b5b3497 member/ctl/examples/released_server.rs &&
         add_todays 4b5b3497 engine tests/transport/rolling_upgrade/engine.rs &&
         add_its_own 4b5b3497 ctl member/ctl &&
@@ -136,8 +138,8 @@ step_build_old_releases() {
         build_programs
 }
 
-# The upgrades from the releases before 0.7.0. `--all` has this step.
+# The upgrades from all releases but 0.7.0. `--all` has this step.
 step_old_upgrades() {
     step_build_first_release
-    step_build_old_releases && test_upgrades "upgrades from releases before 0.7.0" "${old_upgrades[@]}"
+    step_build_old_releases && test_upgrades "upgrades from the other releases" "${old_upgrades[@]}"
 }

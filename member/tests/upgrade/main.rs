@@ -6,6 +6,7 @@ mod operations;
 mod output;
 mod released_0_7;
 mod rolling;
+mod with_0_8;
 
 use raftring_testkit::example;
 use raftring_testkit::release::{Build, V0_2, V0_3, V0_4};

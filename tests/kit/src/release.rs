@@ -1,6 +1,7 @@
 //! Real builds of releases, which `tests/steps/releases.sh` makes.
 //!
-//! CI builds only 0.7.0. A test that needs an earlier release belongs in a module named `before_0_7`.
+//! CI builds only 0.7.0. A test that needs an earlier release belongs in a module named `before_0_7`, and one that
+//! needs 0.8.0 in a module named `with_0_8`.
 
 use std::env;
 use std::path::PathBuf;
@@ -20,6 +21,8 @@ pub const V0_5: &str = "23462f7c";
 pub const V0_6: &str = "4b5b3497";
 /// The commit of 0.7.0.
 pub const V0_7: &str = "576d24ff";
+/// The commit of 0.8.0.
+pub const V0_8: &str = "9aaea501";
 
 /// Returns a program of a release: `echo`, `engine`, `inputs`, `member` or `redis`. If it is not built, the test is reported as skipped.
 #[track_caller]

@@ -11,7 +11,7 @@ use raftring::{
     Compression, Cores, CoresConfig, FileSource, Group, MemberId, Priority, Responder, SendError,
     SnapshotFolder, StopOnDrop, StreamKind, Transport,
 };
-use raftring_testkit::release::{self, V0_7};
+use raftring_testkit::release::{self, V0_7, V0_8};
 use raftring_testkit::{PATIENCE, ProcessCluster, own_host, wait_until};
 
 use super::echo::{self, GROUP, Receiver, reversed};
@@ -172,6 +172,15 @@ fn the_inputs_of_0_7_0_exchange_bytes_with_todays() {
     }
 }
 
+/// `tests/run.sh old_upgrades` runs this test, and CI does not.
+mod with_0_8 {
+    #[test]
+    #[ignore = "long"]
+    fn a_member_is_upgraded_beside_todays() {
+        super::upgrade_from(super::V0_8);
+    }
+}
+
 /// `tests/run.sh old_upgrades` runs these tests, and CI does not.
 mod before_0_7 {
     use raftring::{Bytes, MemberId, Priority};
@@ -241,7 +250,7 @@ fn upgrade_from(commit: &str) {
         launch_peer(&mut cluster, &program, &checker.transport, peer);
         checker.exchange(10);
         let [before, after] = compressed_bytes(&checker.transport);
-        if commit == V0_7 && cfg!(feature = "zstd") {
+        if [V0_7, V0_8].contains(&commit) && cfg!(feature = "zstd") {
             assert!(after < before / 2, "{before} bytes became {after}");
         } else {
             assert_eq!([before, after], [0, 0]);

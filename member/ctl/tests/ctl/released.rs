@@ -31,6 +31,17 @@ fn the_directory_of_0_7_0_is_listed_compared_and_recovered() {
     list_compare_and_recover_a_directory(V0_7);
 }
 
+/// `tests/run.sh old_upgrades` runs this test, and CI does not.
+mod with_0_8 {
+    use raftring_testkit::release::V0_8;
+
+    #[test]
+    #[ignore = "long"]
+    fn the_directory_is_listed_compared_and_recovered() {
+        super::list_compare_and_recover_a_directory(V0_8);
+    }
+}
+
 /// `tests/run.sh old_upgrades` runs these tests, and CI does not.
 mod before_0_7 {
     use std::process::Stdio;
