@@ -3,6 +3,8 @@
 #
 #   perf/run.sh                        quorum latency and the highest rates on one screen, beside plain and tuned TCP (2 to 3
 #                                      minutes after the build); `--details` adds small servers, single messages and bulk
+#   perf/run.sh tables                 the tables of docs/internals/benchmarks.md as Markdown (25 minutes after the builds), or
+#                                      some of them, such as `tables raft-rs openraft`; `tables --help` lists them
 #   perf/run.sh --lto ...              any of these with link-time optimisation
 #   perf/run.sh --quick                a short comparison, within three minutes after the build; too few rounds to rank
 #   perf/run.sh --rivals               compared with etcd's rafthttp in Go, gRPC with tonic, and plain TCP on tokio and
@@ -152,6 +154,10 @@ compare_servers() {
 }
 
 case ${1-} in -h | --help) sed -n '2,/^[^#]/s/^# \{0,1\}//p' "$0" ;; esac
+if [ "${1-}" = tables ]; then
+    shift
+    exec python3 -B "$root/perf/tables/main.py" --profile "$profile" "$@"
+fi
 case ${1-} in member | spread) . "$root/member/benches/commands.sh" ;; esac
 if [ "${1-}" = servers ]; then
     shift

@@ -1,4 +1,4 @@
-# Lints of shell files, Python files and workflows.
+# Lints of shell files, Python files and workflows, and the tests of Python files.
 
 # These are older than the lints, and are not checked. Add none.
 unchecked_scripts=(
@@ -66,6 +66,7 @@ step_scripts() (
         skip "lints of workflows: no actionlint (conda-forge has it)"
     fi
     [ "${#python[@]}" != 0 ] || return 0
+    step "the tables of perf" python3 -B -m unittest discover --start-directory perf/tables
     if from_pypi lints ruff==0.17.5 mypy==2.4.1; then
         step "ruff and mypy" lint_python "${python[@]}"
     else

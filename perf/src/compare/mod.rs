@@ -374,7 +374,7 @@ impl<'a> Comparison<'a> {
             rates::print_knees(out, &given.cloned().collect::<Vec<_>>())?;
         }
         if self.is_overview() && !details {
-            write!(out, "--details has more loads; ")?;
+            write!(out, "more: --details, `perf/run.sh tables`; ")?;
         }
         self.page().filter(|_| is_saved).map_or(Ok(()), |file| page::print_place(out, &file))
     }
