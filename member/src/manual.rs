@@ -10,6 +10,7 @@ macro_rules! pages {
 }
 
 pages! {
+    benchmarks: "benchmarks.md",
     ctl: "ctl.md",
     deployment: "deployment.md",
     guide: "guide.md",
