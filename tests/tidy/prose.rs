@@ -3,8 +3,9 @@
 use crate::source::{File, has_word};
 
 /// Words that a reader would not search for, each with the term of the field. Plurals are banned too.
-const BANNED: [(&str, &str); 14] = [
+const BANNED: [(&str, &str); 15] = [
     ("anew", "again"),
+    ("cause and cure", "cause and remedy"),
     ("first member", "initial member"),
     ("folder", "directory"),
     ("in turns", "interleaved"),
