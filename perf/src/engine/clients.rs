@@ -11,7 +11,6 @@ use tokio::runtime::Handle;
 
 use super::WAIT_MAX;
 use super::member::{Input, Post, Reply};
-use crate::measure::meter::histogram;
 
 const NO_REPLY: &str = "a request got no reply: a message was lost";
 
@@ -26,8 +25,8 @@ struct Stopwatch {
 }
 
 impl Stopwatch {
-    fn new(measured: &Range<Instant>) -> Self {
-        Self { measured: measured.clone(), latencies: histogram(), began: Instant::now() }
+    fn new(measured: &Range<Instant>, latencies: Histogram<u64>) -> Self {
+        Self { measured: measured.clone(), latencies, began: Instant::now() }
     }
 
     fn runs(&self) -> bool {
@@ -43,11 +42,16 @@ impl Stopwatch {
     }
 }
 
-pub(super) fn start_threads(count: usize, post: &Post, measured: &Range<Instant>) -> (Reply, Vec<Client>) {
-    let start = |client| {
+/// Starts one client for each histogram.
+pub(super) fn start_threads(
+    histograms: Vec<Histogram<u64>>,
+    post: &Post,
+    measured: &Range<Instant>,
+) -> (Reply, Vec<Client>) {
+    let start = |(client, latencies)| {
         let (reply, replies) = mpsc::channel();
         let post = Arc::clone(post);
-        let mut watch = Stopwatch::new(measured);
+        let mut watch = Stopwatch::new(measured, latencies);
         let thread = thread::spawn(move || {
             while watch.runs() {
                 post(Input::Request { client })?;
@@ -58,20 +62,21 @@ pub(super) fn start_threads(count: usize, post: &Post, measured: &Range<Instant>
         });
         (reply, Box::new(|| thread.join().map_err(|_| anyhow!("a client has panicked"))?) as Client)
     };
-    let (replies, clients): (Vec<_>, _) = (0..count).map(start).unzip();
+    let (replies, clients): (Vec<_>, _) = histograms.into_iter().enumerate().map(start).unzip();
     (Box::new(move |client| replies[client].send(()).context("a client has given up")), clients)
 }
 
+/// Starts one client for each histogram.
 pub(super) fn start_tasks(
     runtime: &Handle,
-    count: usize,
+    histograms: Vec<Histogram<u64>>,
     post: &Post,
     measured: &Range<Instant>,
 ) -> (Reply, Vec<Client>) {
-    let start = |client| {
+    let start = |(client, latencies)| {
         let (reply, mut replies) = tokio::sync::mpsc::unbounded_channel();
         let post = Arc::clone(post);
-        let mut watch = Stopwatch::new(measured);
+        let mut watch = Stopwatch::new(measured, latencies);
         let requests = async move {
             while watch.runs() {
                 post(Input::Request { client })?;
@@ -86,6 +91,6 @@ pub(super) fn start_tasks(
         let runtime = runtime.clone();
         (reply, Box::new(move || runtime.block_on(task)?.context(NO_REPLY)?) as Client)
     };
-    let (replies, clients): (Vec<_>, _) = (0..count).map(start).unzip();
+    let (replies, clients): (Vec<_>, _) = histograms.into_iter().enumerate().map(start).unzip();
     (Box::new(move |client| replies[client].send(()).context("a client has given up")), clients)
 }

@@ -107,7 +107,7 @@ pub struct EngineArgs {
     /// Use tokio's TCP instead of raftring, with a task for each peer and direction.
     #[arg(long, group = "baseline")]
     pub tasks: bool,
-    /// Use the best design by hand instead of raftring: the engine reads its sockets, and writes when its input has drained.
+    /// Use tuned TCP instead of raftring: the engine reads its sockets, and writes when its input has drained.
     #[arg(long, group = "baseline")]
     pub flushing: bool,
     /// Duration of the measurement.
@@ -262,11 +262,13 @@ fn lead(args: &EngineArgs) -> Result<Measured> {
     let Network { post, run, driver } =
         connect(args, runtime.as_ref(), Peer { id: LEADER, at: listener }, &peers)?;
 
+    // A virtual machine can take a second to provide this memory, so the clock starts afterwards.
+    let histograms = Vec::from_iter((0..args.clients).map(|_| histogram()));
     let opens = Instant::now() + args.warmup;
     let measured = opens..opens + args.duration;
     let (reply, clients) = match &runtime {
-        Some(runtime) => clients::start_tasks(runtime.handle(), args.clients, &post, &measured),
-        None => clients::start_threads(args.clients, &post, &measured),
+        Some(runtime) => clients::start_tasks(runtime.handle(), histograms, &post, &measured),
+        None => clients::start_threads(histograms, &post, &measured),
     };
     let engine = Engine::leader(args.followers, reply, args.work);
     let engine = thread::spawn(|| run(engine));
