@@ -1,6 +1,7 @@
 """Measures the tables of docs/internals/benchmarks.md, and prints them as Markdown."""
 
 import argparse
+import signal
 import sys
 from pathlib import Path
 
@@ -8,8 +9,8 @@ from runs import ROOT, Failed, Runner
 from tables import TABLES
 
 LEGEND = """\
-A ratio above 1 favours raftring, also for a latency. It is the median of the ratios within each round, and their range is in
-parentheses. Other figures are medians."""
+A ratio above 1 favours raftring, also for a latency. It is the median of the ratios within each of {} rounds, and their range is
+in parentheses. Other figures are medians."""
 
 
 def parse_arguments() -> argparse.Namespace:
@@ -18,7 +19,7 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("--rounds", type=int, default=5, help="interleaved rounds of each load (default: 5)")
     parser.add_argument("--results", type=Path, default=ROOT / "perf/results/tables", help="the directory for all runs")
     parser.add_argument("--profile", default="release", help=argparse.SUPPRESS)
-    arguments = parser.parse_args()
+    arguments = parser.parse_intermixed_args()
     for name in arguments.names:
         if name not in TABLES:
             parser.error(f"there is no table {name}: give some of {', '.join(TABLES)}")
@@ -32,18 +33,22 @@ def main() -> int:
     arguments = parse_arguments()
     runner = Runner(arguments.profile, arguments.rounds, arguments.results.resolve())
     status = 0
-    print(LEGEND, flush=True)
+    print(LEGEND.format(arguments.rounds), flush=True)
     for name in arguments.names or TABLES:
         try:
             print(f"\n## {name}\n\n{TABLES[name](runner)}", flush=True)
-        except Failed as error:
+        except (Failed, OSError) as error:
             print(f"tables: {error}", file=sys.stderr)
             status = 1
     return status
 
 
+def exit_at_signal(number: int, _frame: object) -> None:
+    sys.exit(128 + number)
+
+
 if __name__ == "__main__":
-    try:
-        sys.exit(main())
-    except KeyboardInterrupt:
-        sys.exit(130)
+    signal.signal(signal.SIGPIPE, signal.SIG_DFL)
+    for stopping in [signal.SIGINT, signal.SIGTERM, signal.SIGHUP]:
+        signal.signal(stopping, exit_at_signal)
+    sys.exit(main())

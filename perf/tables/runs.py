@@ -108,8 +108,12 @@ class Runner:
         print(f"tables: measuring {name}", file=sys.stderr)
         self.results.mkdir(parents=True, exist_ok=True)
         file = self.results / f"{name}.txt"
-        with file.open("w") as output:
-            status = subprocess.run(command, cwd=ROOT, stdout=output, check=False).returncode
+        with file.open("w") as output, subprocess.Popen(command, cwd=ROOT, stdout=output) as program:
+            try:
+                status = program.wait()
+            finally:
+                # After a signal to this script, the program stops its own processes.
+                program.terminate()
         if status != os.EX_OK:
             raise Failed(f"{name} has failed with status {status}: see the error above, and {file}")
         return file.read_text()
