@@ -50,7 +50,7 @@ def openraft(runner: Runner) -> str:
     for version, suffix in [("0.10", ""), ("0.9", ", openraft 0.9")]:
         for runtimes, figures in zip(["separate", "shared"], printed.values(), strict=True):
             own = figures[OWN + suffix]
-            pairs = [figures.get(f"{OWN}{suffix} / {name}{suffix}", {}) for name in ["tonic", "plain TCP"]]
+            pairs = [figures.get(f"{OWN}{suffix} / {name}{suffix}", {}) for name in ["tonic", "tuned TCP"]]
             for label, column, unit, show in [
                 ("64 clients, thousand writes/s", "64 clients: writes/s", 1e3, ratio),
                 ("one client, p50 in us", "1: p50, us", 1, speed_up),

@@ -1,4 +1,4 @@
-//! Measures writes through openraft on raftring, on tonic, on plain TCP, and without a network, interleaved,
+//! Measures writes through openraft on raftring, on tonic, on tuned TCP, and without a network, interleaved,
 //! with three members in this process. First each member has its own tokio runtime, as on separate machines;
 //! then all share one runtime. raftring and tonic are also measured with openraft 0.9.
 
@@ -28,14 +28,14 @@ type Measure = fn(Plan) -> Result<Figures>;
 const NETWORKS: [(&str, Measure); 6] = [
     ("raftring", v10::on_raftring),
     ("tonic", v10::on_tonic),
-    ("plain TCP", v10::on_tcp),
+    ("tuned TCP", v10::on_tcp),
     ("none", v10::without_network),
     ("raftring, openraft 0.9", v09::on_raftring),
     ("tonic, openraft 0.9", v09::on_tonic),
 ];
 
 const PAIRS: [(&str, &str); 3] =
-    [("raftring", "tonic"), ("raftring", "plain TCP"), ("raftring, openraft 0.9", "tonic, openraft 0.9")];
+    [("raftring", "tonic"), ("raftring", "tuned TCP"), ("raftring, openraft 0.9", "tonic, openraft 0.9")];
 
 /// Measures writes through openraft on raftring and on its baselines
 #[derive(Parser)]

@@ -1,4 +1,4 @@
-//! The best design by hand for a thread: the engine reads its sockets with one epoll, and writes when its input has drained.
+//! Tuned TCP for a thread: the engine reads its sockets with one epoll, and writes when its input has drained.
 //!
 //! Its writes block while a peer does not read, and it never redials.
 
@@ -10,6 +10,7 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::mpsc::{self, Receiver};
+use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
@@ -21,6 +22,9 @@ use super::member::{Engine, Input, Network, Peer, has_ended};
 
 /// An engine that always has requests still writes and reads this often, as with raftring.
 pub(super) const ROUND_MAX: Duration = Duration::from_micros(500);
+
+/// After an input, the engine polls for this long before it sleeps. It leaves its CPU to other threads meanwhile.
+const POLL_TIME: Duration = Duration::from_micros(50);
 
 const BELL: u64 = u64::MAX;
 
@@ -68,9 +72,11 @@ pub(super) fn start(sockets: Vec<Peer<TcpStream>>) -> Result<Network> {
 
 impl Server {
     fn run(mut self, mut engine: Engine) -> Result<()> {
+        let mut polls_until = Instant::now();
         loop {
             let began = Instant::now();
             while let Some(input) = self.next(began) {
+                polls_until = began + POLL_TIME;
                 let send = |to, index| {
                     put_message(to, index, &mut self.connections[place_of(to)].unwritten);
                     Ok(())
@@ -83,7 +89,7 @@ impl Server {
                 connection.socket.write_all(&connection.unwritten)?;
                 connection.unwritten.clear();
             }
-            self.wait()?;
+            self.wait(began < polls_until)?;
         }
     }
 
@@ -95,10 +101,13 @@ impl Server {
         self.ready.pop_front().or_else(|| self.requests.try_recv().ok())
     }
 
-    fn wait(&mut self) -> Result<()> {
-        self.bell.is_asleep.swap(true, SeqCst);
+    fn wait(&mut self, polls: bool) -> Result<()> {
+        self.bell.is_asleep.swap(!polls, SeqCst);
         self.ready.extend(self.requests.try_iter());
-        let timeout = (!self.ready.is_empty()).then(Timespec::default);
+        if polls && self.ready.is_empty() {
+            thread::yield_now();
+        }
+        let timeout = (polls || !self.ready.is_empty()).then(Timespec::default);
         let mut events = [MaybeUninit::uninit(); 64];
         let (events, _) = epoll::wait(&self.epoll, &mut events, timeout.as_ref())?;
         self.bell.is_asleep.store(false, SeqCst);

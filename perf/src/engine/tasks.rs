@@ -105,8 +105,9 @@ struct Server {
     ready: VecDeque<Input>,
 }
 
-/// The best design by hand: the engine's task reads its sockets, and writes when it has no more input. After several inputs
+/// Tuned TCP: the engine's task reads its sockets, and writes when it has no more input. After several inputs
 /// it yields first, so that other clients join the write. Its writes wait while a peer does not read.
+/// Polling makes it slower.
 pub(super) fn start_flushing(runtime: &Handle, sockets: Vec<Peer<std::net::TcpStream>>) -> Result<Network> {
     let mut connections = Vec::new();
     for Peer { id, at } in sockets {

@@ -1,4 +1,4 @@
-//! openraft on plain tokio TCP: one connection for each pair of members, whose task reads and responds. This
+//! openraft on tuned TCP: one connection for each pair of members, whose task reads and responds. This
 //! is the minimum for a network with requests and responses: it has no timeouts, and never reconnects.
 //!
 //! ```text

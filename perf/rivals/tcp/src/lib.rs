@@ -21,8 +21,10 @@ pub mod tuned;
 
 use std::borrow::Borrow;
 use std::env;
+use std::io::Write;
 use std::iter;
 use std::net::{Shutdown, TcpStream};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
@@ -58,6 +60,9 @@ pub const READ_BYTES: usize = 256 << 10;
 /// Messages that a member gets at once. A follower that first decoded a whole window would leave the leader
 /// without credit meanwhile, and the two would take turns instead of working at the same time.
 const MESSAGES_MAX: usize = 128;
+
+/// An outbox with [`Outbox::write_early`] writes once this many bytes wait, while they are still in the cache.
+const EARLY_WRITE_BYTES: usize = 48 << 10;
 
 /// Plays over plain TCP, with a runtime that reads and writes.
 #[derive(Clone, Copy)]
@@ -306,6 +311,10 @@ pub struct Outbox {
     codec: Codec,
     waiting: Mutex<Vec<u8>>,
     wake: OnceLock<Wake>,
+    /// The socket for early writes.
+    socket: OnceLock<TcpStream>,
+    /// The writer has taken bytes, which an early write must not overtake. It changes under the lock of `waiting`.
+    is_writing: AtomicBool,
 }
 
 impl Outbox {
@@ -323,10 +332,17 @@ impl Outbox {
         assert!(self.wake.set(wake).is_ok(), "a connection has one writer");
     }
 
+    /// Lets [`Self::push`] write to this socket, which must not block, instead of waiting for the writer.
+    pub(crate) fn write_early(&self, socket: TcpStream) {
+        assert!(self.socket.set(socket).is_ok(), "a connection has one socket");
+    }
+
     /// Replaces `bytes` by all that waits; false if nothing does, and the writer is woken once something does.
     pub fn take(&self, bytes: &mut Vec<u8>) -> bool {
         bytes.clear();
-        std::mem::swap(bytes, &mut *self.lock());
+        let mut waiting = self.lock();
+        std::mem::swap(bytes, &mut *waiting);
+        self.is_writing.store(!bytes.is_empty(), Relaxed);
         !bytes.is_empty()
     }
 
@@ -336,6 +352,14 @@ impl Outbox {
         let was_empty = waiting.is_empty();
         for message in messages {
             self.codec.encode(message.borrow(), &mut waiting);
+        }
+        if waiting.len() >= EARLY_WRITE_BYTES
+            && !self.is_writing.load(Relaxed)
+            && let Some(mut socket) = self.socket.get()
+        {
+            // The writer meets any error again.
+            let written = socket.write(&waiting).unwrap_or(0);
+            waiting.drain(..written);
         }
         drop(waiting);
         if let Some(wake) = self.wake.get().filter(|_| was_empty) {

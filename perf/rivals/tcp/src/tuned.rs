@@ -3,6 +3,10 @@
 //! - Below saturation the leader reads acks and proposals after every fifth write, and a follower writes its ack in the task that
 //!   has read the append. That order lowers the latency and costs rate, so a saturating load does without it.
 //! - Below saturation an idle thread also polls its sockets, for as long as raftring's may.
+//! - With many connections, a thread reads all of them into one buffer, and a saturated leader writes before its messages leave the
+//!   cache. With few connections that costs rate.
+
+mod shared_buffer;
 
 use std::future::{pending, poll_fn};
 use std::pin::pin;
@@ -16,10 +20,14 @@ use tokio::runtime::Builder;
 use tokio::sync::{Mutex, Notify};
 use tokio::task::yield_now;
 
+use self::shared_buffer::SharedBuffer;
 use crate::on_tokio::{EVENT_INTERVAL, read_then, run_load, write_after};
 use crate::{End, Share};
 
 const WRITES_PER_POLL: u64 = 5;
+
+/// A thread has many connections from this number on.
+const MANY_CONNECTIONS: usize = 24;
 
 /// Keeps a runtime from sleeping for a while after each read.
 #[derive(Default)]
@@ -63,7 +71,8 @@ pub fn serve(share: Share) -> Result<()> {
             tokio::spawn(Arc::clone(&poller).run(time));
         }
         let writes = (!share.is_saturated).then(Arc::default);
-        let exchange = |end| tokio::spawn(exchange(end, Arc::clone(&poller), writes.clone()));
+        let buffer = (share.ends.len() >= MANY_CONNECTIONS).then(Arc::default);
+        let exchange = |end| tokio::spawn(exchange(end, Arc::clone(&poller), writes.clone(), buffer.clone()));
         let connections = Vec::from_iter(share.ends.into_iter().map(exchange));
         if let Some((load, leader)) = share.load {
             run_load(load, &leader).await;
@@ -75,11 +84,25 @@ pub fn serve(share: Share) -> Result<()> {
     })
 }
 
-/// `writes` counts the writes of this core, if they take turns.
-async fn exchange(end: End, poller: Arc<Poller>, writes: Option<Arc<Mutex<u64>>>) -> Result<()> {
+/// `writes` counts the writes of this core, if they take turns. `buffer` exists if it has many connections.
+async fn exchange(
+    end: End,
+    poller: Arc<Poller>,
+    writes: Option<Arc<Mutex<u64>>>,
+    buffer: Option<Arc<SharedBuffer>>,
+) -> Result<()> {
     end.socket.set_nonblocking(true)?;
+    if writes.is_none() && buffer.is_some() {
+        end.outbox.write_early(end.socket.try_clone()?);
+    }
     let (reader, writer) = TcpStream::from_std(end.socket)?.into_split();
-    let mut reading = pin!(read_then(reader, end.incoming, || poller.note_read()));
+    let mut reading = pin!(async {
+        let after_read = || poller.note_read();
+        match buffer {
+            Some(buffer) => buffer.read(reader, end.incoming, after_read).await,
+            None => read_then(reader, end.incoming, after_read).await,
+        }
+    });
     let Some(writes) = writes else {
         tokio::spawn(write_after(writer, end.outbox, || async {}));
         return reading.await;

@@ -69,6 +69,14 @@ fn a_message_larger_than_a_read_arrives() {
     run("push --followers 1 --entry-size 1000000 --window 4");
 }
 
+/// With so many followers, tuned TCP shares a read buffer and writes early.
+#[test]
+fn small_and_large_messages_reach_many_followers() {
+    run("push --followers 40");
+    run("push --followers 40 --entry-size 300000 --window 4");
+    run("load --followers 40 --rate 500");
+}
+
 /// A slow machine sends less, so only the upper bound holds on any machine.
 #[test]
 fn a_rate_limits_a_push_from_a_core_and_from_a_thread() {
