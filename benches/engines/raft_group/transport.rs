@@ -122,7 +122,7 @@ fn start_streams(
 
 /// An idle thread of the tuned baseline polls for as long as one of raftring may.
 fn serve_tuned(share: Share) -> Result<()> {
-    tuned::serve(Share { poll_time: poll_time(CoresConfig::default().spin), ..share })
+    tuned::serve(Share { poll_time: poll_time(CoresConfig::default().spin), writes_at_once: true, ..share })
 }
 
 /// One thread for each CPU, which runs the members that raftring has there.

@@ -12,6 +12,8 @@ use super::Node;
 /// The size of the string that each write replicates.
 const BYTES: usize = 64;
 
+const CATCH_UP_MAX: Duration = Duration::from_secs(60);
+
 /// The result for one number of clients.
 struct Load {
     writes_per_s: f64,
@@ -19,11 +21,11 @@ struct Load {
     cpu_us_per_write: f64,
 }
 
-/// Warms up, and writes with each number of clients.
-pub(super) async fn loads(leader: &Node, time: Duration) -> Result<Figures> {
-    let run = |clients, time| tokio::spawn(load(leader.clone(), clients, time));
-    run(64, time / 4).await?;
-    let [many, some, one] = [run(64, time).await?, run(16, time).await?, run(1, time).await?];
+/// Warms up, and writes at the first member with each number of clients.
+pub(super) async fn loads(members: &[Node], time: Duration) -> Result<Figures> {
+    let run = |clients, time| tokio::spawn(load(members.to_vec(), clients, time));
+    run(64, time / 4).await??;
+    let [many, some, one] = [run(64, time).await??, run(16, time).await??, run(1, time).await??];
     Ok(vec![
         ("64 clients: writes/s", many.writes_per_s),
         ("16: writes/s", some.writes_per_s),
@@ -34,7 +36,9 @@ pub(super) async fn loads(leader: &Node, time: Duration) -> Result<Figures> {
     ])
 }
 
-async fn load(leader: Node, clients: usize, time: Duration) -> Load {
+/// The clock runs until all members have the whole log, so that a network gains nothing by leaving one behind.
+async fn load(members: Vec<Node>, clients: usize, time: Duration) -> Result<Load> {
+    let leader = &members[0];
     let (began, cpu_before) = (Instant::now(), cpu_ns());
     let client = |leader: Node| async move {
         let mut latencies = Vec::new();
@@ -50,8 +54,12 @@ async fn load(leader: Node, clients: usize, time: Duration) -> Load {
     for client in clients {
         latencies.extend(client.await.expect("no client panics"));
     }
+    let last = leader.wait(None).metrics(|_| true, "its log").await?.last_log_index;
+    for member in &members {
+        member.wait(Some(CATCH_UP_MAX)).log_index_at_least(last, "it has the whole log").await?;
+    }
     let (took, writes) = (began.elapsed().as_secs_f64(), latencies.len() as f64);
     let cpu_us_per_write = (cpu_ns() - cpu_before) as f64 / 1e3 / writes;
     let [p50_us] = percentiles_us(&mut latencies, [50]);
-    Load { writes_per_s: writes / took, p50_us, cpu_us_per_write }
+    Ok(Load { writes_per_s: writes / took, p50_us, cpu_us_per_write })
 }

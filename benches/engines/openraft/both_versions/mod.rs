@@ -67,7 +67,7 @@ pub(super) fn measure(
     runtimes[1 % runtimes.len()].block_on(async {
         members[0].initialize(nodes).await?;
         wait_until_leader(&members[0], Duration::from_secs(20)).await?;
-        let figures = load::loads(&members[0], plan.time).await?;
+        let figures = load::loads(&members, plan.time).await?;
         for member in members {
             member.shutdown().await?;
         }

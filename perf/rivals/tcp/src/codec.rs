@@ -5,11 +5,16 @@ use bytes::{Buf as _, Bytes};
 use prost::Message as _;
 use raftring::raftpb::{Entry, Message, MessageType};
 
-/// No protobuf message begins with this byte.
+/// The first byte of an append with its [`Position`]. No protobuf message begins with it.
 const APPEND: u8 = 0;
 
-/// That byte, and six integers.
-const HEAD_BYTES: usize = 1 + 6 * 8;
+/// The first byte of an append that continues the previous one, and so needs no position, as in etcd's `msgappv2`.
+const NEXT_APPEND: u8 = 1;
+
+/// The first byte, and the commit index.
+const HEAD_BYTES: usize = 1 + 8;
+
+const POSITION_BYTES: usize = 5 * 8;
 
 /// The type, the term and the length of an entry.
 const ENTRY_HEAD_BYTES: usize = 1 + 8 + 4;
@@ -26,11 +31,52 @@ pub enum Codec {
     FixedWidth,
 }
 
+/// Where an append begins. Each end of a connection remembers where the previous append has ended.
+#[derive(Clone, Copy, Default, Eq, PartialEq)]
+pub(crate) struct Position {
+    to: u64,
+    from: u64,
+    term: u64,
+    log_term: u64,
+    index: u64,
+}
+
+impl Position {
+    fn of(append: &Message) -> Self {
+        Self {
+            to: append.to(),
+            from: append.from(),
+            term: append.term(),
+            log_term: append.log_term(),
+            index: append.index(),
+        }
+    }
+
+    fn behind(self, entries: &[Entry]) -> Self {
+        Self { index: self.index.wrapping_add(entries.len() as u64), ..self }
+    }
+
+    fn encode(self, out: &mut Vec<u8>) {
+        let fields = [self.to, self.from, self.term, self.log_term, self.index];
+        out.extend_from_slice(fields.map(u64::to_le_bytes).as_flattened());
+    }
+
+    fn decode(body: &mut &[u8]) -> Result<Self> {
+        Ok(Self {
+            to: body.try_get_u64_le()?,
+            from: body.try_get_u64_le()?,
+            term: body.try_get_u64_le()?,
+            log_term: body.try_get_u64_le()?,
+            index: body.try_get_u64_le()?,
+        })
+    }
+}
+
 impl Codec {
     #[inline]
-    pub(crate) fn encode(self, message: &Message, out: &mut Vec<u8>) {
+    pub(crate) fn encode(self, message: &Message, out: &mut Vec<u8>, next: &mut Position) {
         if self == Self::FixedWidth && message.is(MessageType::MsgApp) && message.context.is_none() {
-            encode_append(message, out);
+            encode_append(message, out, next);
         } else {
             message.encode_length_delimited(out).expect(HAS_ROOM);
         }
@@ -38,12 +84,12 @@ impl Codec {
 
     /// Takes one message off the front of `whole`. `message` must be empty.
     #[inline]
-    pub(crate) fn decode(self, message: &mut Message, whole: &mut Bytes) -> Result<()> {
+    pub(crate) fn decode(self, message: &mut Message, whole: &mut Bytes, next: &mut Position) -> Result<()> {
         if self == Self::FixedWidth {
             let mut rest = &whole[..];
             let length = prost::decode_length_delimiter(&mut rest)?;
-            if let Some(([APPEND, body @ ..], later)) = rest.split_at_checked(length) {
-                decode_append(message, body, whole)?;
+            if let Some((append @ [APPEND | NEXT_APPEND, ..], later)) = rest.split_at_checked(length) {
+                decode_append(message, append, whole, next)?;
                 whole.advance(whole.len() - later.len());
                 return Ok(());
             }
@@ -52,13 +98,19 @@ impl Codec {
     }
 }
 
-fn encode_append(message: &Message, out: &mut Vec<u8>) {
+fn encode_append(message: &Message, out: &mut Vec<u8>, next: &mut Position) {
     let entry_bytes: usize = message.entries.iter().map(|entry| ENTRY_HEAD_BYTES + entry.data().len()).sum();
-    prost::encode_length_delimiter(HEAD_BYTES + entry_bytes, out).expect(HAS_ROOM);
-    out.push(APPEND);
-    let head =
-        [message.to(), message.from(), message.term(), message.log_term(), message.index(), message.commit()];
-    out.extend_from_slice(head.map(u64::to_le_bytes).as_flattened());
+    let position = Position::of(message);
+    if position == *next {
+        prost::encode_length_delimiter(HEAD_BYTES + entry_bytes, out).expect(HAS_ROOM);
+        out.push(NEXT_APPEND);
+    } else {
+        prost::encode_length_delimiter(HEAD_BYTES + POSITION_BYTES + entry_bytes, out).expect(HAS_ROOM);
+        out.push(APPEND);
+        position.encode(out);
+    }
+    *next = position.behind(&message.entries);
+    out.extend_from_slice(&message.commit().to_le_bytes());
     for entry in &message.entries {
         out.push(entry.r#type.unwrap_or(0) as u8);
         out.extend_from_slice(&entry.term().to_le_bytes());
@@ -68,12 +120,16 @@ fn encode_append(message: &Message, out: &mut Vec<u8>) {
 }
 
 /// `body` is a part of `whole`, whose slices become the payloads.
-fn decode_append(message: &mut Message, mut body: &[u8], whole: &Bytes) -> Result<()> {
+fn decode_append(message: &mut Message, mut body: &[u8], whole: &Bytes, next: &mut Position) -> Result<()> {
+    let position = if body.try_get_u8()? == APPEND { Position::decode(&mut body)? } else { *next };
     let Message { r#type, to, from, term, log_term, index, commit, entries, .. } = message;
     *r#type = Some(MessageType::MsgApp as i32);
-    for field in [to, from, term, log_term, &mut *index, commit] {
-        *field = Some(body.try_get_u64_le()?);
-    }
+    *to = Some(position.to);
+    *from = Some(position.from);
+    *term = Some(position.term);
+    *log_term = Some(position.log_term);
+    *index = Some(position.index);
+    *commit = Some(body.try_get_u64_le()?);
     while !body.is_empty() {
         let kind = body.try_get_u8()?;
         let term = body.try_get_u64_le()?;
@@ -86,5 +142,6 @@ fn decode_append(message: &mut Message, mut body: &[u8], whole: &Bytes) -> Resul
             data: Some(whole.slice_ref(data)),
         });
     }
+    *next = position.behind(entries);
     Ok(())
 }

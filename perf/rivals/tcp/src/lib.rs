@@ -14,18 +14,16 @@
 
 pub mod codec;
 pub mod on_tokio;
+mod outbox;
 mod remote;
 #[cfg(test)]
 mod tests;
 pub mod tuned;
 
-use std::borrow::Borrow;
 use std::env;
-use std::io::Write;
 use std::iter;
 use std::net::{Shutdown, TcpStream};
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
@@ -33,7 +31,6 @@ use anyhow::{Result, anyhow, ensure};
 use bytes::{Buf, Bytes, BytesMut};
 use raftring::raftpb::Message;
 use raftring::{Driver, Spin, Tls};
-use raftring_perf::credit::Wake;
 use raftring_perf::floor::link::{self, Wait};
 use raftring_perf::follow::{Place, Stop};
 use raftring_perf::inbox::Inbox;
@@ -47,7 +44,8 @@ use raftring_perf::scratch::Scratch;
 use raftring_perf::{affinity, certificate, drive, rtt};
 use rustc_hash::FxHashMap;
 
-use crate::codec::Codec;
+use crate::codec::{Codec, Position};
+pub use crate::outbox::Outbox;
 
 /// Every program that links this crate has the allocator of raftring-perf.
 #[cfg(not(test))]
@@ -60,9 +58,6 @@ pub const READ_BYTES: usize = 256 << 10;
 /// Messages that a member gets at once. A follower that first decoded a whole window would leave the leader
 /// without credit meanwhile, and the two would take turns instead of working at the same time.
 const MESSAGES_MAX: usize = 128;
-
-/// An outbox with [`Outbox::write_early`] writes once this many bytes wait, while they are still in the cache.
-const EARLY_WRITE_BYTES: usize = 48 << 10;
 
 /// Plays over plain TCP, with a runtime that reads and writes.
 #[derive(Clone, Copy)]
@@ -96,6 +91,8 @@ pub struct Share {
     pub poll_time: Option<Duration>,
     /// The load measures the highest rate, and no latency.
     pub is_saturated: bool,
+    /// The leader writes each message when it sends it. That suits an engine that batches by itself.
+    pub writes_at_once: bool,
 }
 
 /// A member's end of the connection to another one.
@@ -232,7 +229,7 @@ impl End {
     fn new(socket: TcpStream, member: &Arc<Member>, other: usize) -> Result<Self> {
         let outbox = Arc::clone(&member.outboxes[&member_id(other)]);
         let receiver = Arc::clone(member);
-        let incoming = Incoming::new(outbox.codec, move |messages| receiver.receive(messages));
+        let incoming = Incoming::new(outbox.codec(), move |messages| receiver.receive(messages));
         Ok(Self { socket, is_leaders: member.number == 0, outbox, incoming })
     }
 }
@@ -243,6 +240,8 @@ pub struct Member {
     mode: Mode,
     meter: Arc<Meter>,
     circles: rtt::Leader,
+    /// The ids of the members that it sends to, in the order of a load.
+    others: Vec<u64>,
     /// By the id of the other member.
     outboxes: FxHashMap<u64, Arc<Outbox>>,
     /// What its own thread has to answer, if it has one.
@@ -251,33 +250,47 @@ pub struct Member {
     owns_sent: bool,
     /// With `--receive owned` no received message is written over.
     owns_received: bool,
+    /// Only tuned TCP gathers each follower's messages from a batch.
+    gathers: bool,
 }
 
 impl Member {
     fn new(number: usize, plan: &Plan, meter: &Arc<Meter>, codec: Codec) -> Self {
         let others = if number == 0 { 1..=plan.followers } else { 0..=0 };
+        let others = Vec::from_iter(others.map(member_id));
         Self {
             number,
             mode: plan.mode,
             meter: Arc::clone(meter),
             circles: rtt::Leader::new(plan, meter),
-            outboxes: others.map(|other| (member_id(other), Arc::new(Outbox::new(codec)))).collect(),
+            outboxes: others.iter().map(|&id| (id, Arc::new(Outbox::new(codec)))).collect(),
+            others,
             inbox: (plan.mode != Mode::Push && plan.host == Host::Thread).then(Inbox::default),
             owns_sent: number == 0 && plan.send == Sending::Owned,
             owns_received: plan.receive == plan::Receive::Owned,
+            gathers: codec == Codec::FixedWidth,
         }
     }
 
-    /// Sends a batch, in which the messages to one member follow each other.
+    /// Sends a batch, and keeps the order of the messages to each member.
     pub fn send(&self, batch: &[Message]) {
-        for messages in batch.chunk_by(|a, b| a.to == b.to) {
-            if let Some(outbox) = messages[0].to.and_then(|id| self.outboxes.get(&id)) {
-                if self.owns_sent {
-                    outbox.push(messages.iter().cloned());
-                } else {
-                    outbox.push(messages);
-                }
+        if self.gathers && is_round_robin(batch, &self.others) {
+            for (at, &id) in self.others.iter().enumerate() {
+                self.send_to(id, batch[at..].iter().step_by(self.others.len()));
             }
+        } else {
+            for messages in batch.chunk_by(|a, b| a.to == b.to) {
+                self.send_to(messages[0].to(), messages.iter());
+            }
+        }
+    }
+
+    fn send_to<'a>(&self, id: u64, messages: impl Iterator<Item = &'a Message>) {
+        let Some(outbox) = self.outboxes.get(&id) else { return };
+        if self.owns_sent {
+            outbox.push(messages.cloned());
+        } else {
+            outbox.push(messages);
         }
     }
 
@@ -305,76 +318,15 @@ impl Member {
     }
 }
 
-/// The encoded messages that wait for a connection.
-#[derive(Default)]
-pub struct Outbox {
-    codec: Codec,
-    waiting: Mutex<Vec<u8>>,
-    wake: OnceLock<Wake>,
-    /// The socket for early writes.
-    socket: OnceLock<TcpStream>,
-    /// The writer has taken bytes, which an early write must not overtake. It changes under the lock of `waiting`.
-    is_writing: AtomicBool,
-}
-
-impl Outbox {
-    /// Returns an empty outbox that encodes with `codec`.
-    #[must_use]
-    pub fn new(codec: Codec) -> Self {
-        Self { codec, ..Self::default() }
-    }
-
-    /// Sets how the writer is woken, before it first calls [`Self::take`].
-    ///
-    /// # Panics
-    /// If it was set before: a connection has one writer.
-    pub fn wake_with(&self, wake: Wake) {
-        assert!(self.wake.set(wake).is_ok(), "a connection has one writer");
-    }
-
-    /// Lets [`Self::push`] write to this socket, which must not block, instead of waiting for the writer.
-    pub(crate) fn write_early(&self, socket: TcpStream) {
-        assert!(self.socket.set(socket).is_ok(), "a connection has one socket");
-    }
-
-    /// Replaces `bytes` by all that waits; false if nothing does, and the writer is woken once something does.
-    pub fn take(&self, bytes: &mut Vec<u8>) -> bool {
-        bytes.clear();
-        let mut waiting = self.lock();
-        std::mem::swap(bytes, &mut *waiting);
-        self.is_writing.store(!bytes.is_empty(), Relaxed);
-        !bytes.is_empty()
-    }
-
-    /// Encodes messages behind those that wait, and wakes the writer if there were none.
-    pub fn push(&self, messages: impl IntoIterator<Item = impl Borrow<Message>>) {
-        let mut waiting = self.lock();
-        let was_empty = waiting.is_empty();
-        for message in messages {
-            self.codec.encode(message.borrow(), &mut waiting);
-        }
-        if waiting.len() >= EARLY_WRITE_BYTES
-            && !self.is_writing.load(Relaxed)
-            && let Some(mut socket) = self.socket.get()
-        {
-            // The writer meets any error again.
-            let written = socket.write(&waiting).unwrap_or(0);
-            waiting.drain(..written);
-        }
-        drop(waiting);
-        if let Some(wake) = self.wake.get().filter(|_| was_empty) {
-            wake();
-        }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Vec<u8>> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
-    }
+/// Returns true if the batch has one message for each of these members, and then repeats that order.
+fn is_round_robin(batch: &[Message], ids: &[u64]) -> bool {
+    batch.len() > ids.len() && iter::zip(batch, ids.iter().cycle()).all(|(message, &id)| message.to() == id)
 }
 
 /// Gives a member the messages that are in the bytes of one connection.
 pub struct Incoming {
     codec: Codec,
+    next: Position,
     receive: Receive,
     /// Written over again and again, so that their lists of entries are allocated once.
     messages: Vec<Message>,
@@ -385,7 +337,8 @@ type Receive = Box<dyn FnMut(&mut [Message]) + Send>;
 impl Incoming {
     /// Calls `receive` with all messages of this connection. It may take them out or leave them.
     pub fn new(codec: Codec, receive: impl FnMut(&mut [Message]) + Send + 'static) -> Self {
-        Self { codec, receive: Box::new(receive), messages: vec![Message::default(); MESSAGES_MAX] }
+        let messages = vec![Message::default(); MESSAGES_MAX];
+        Self { codec, next: Position::default(), receive: Box::new(receive), messages }
     }
 
     /// Takes every whole message off `bytes`.
@@ -404,7 +357,7 @@ impl Incoming {
         while whole.has_remaining() {
             let mut count = 0;
             while whole.has_remaining() && count < self.messages.len() {
-                self.codec.decode(&mut self.messages[count], &mut whole)?;
+                self.codec.decode(&mut self.messages[count], &mut whole, &mut self.next)?;
                 count += 1;
             }
             let messages = &mut self.messages[..count];

@@ -78,16 +78,31 @@ fn each_codec_returns_what_it_was_given() {
         entries: vec![entry(6), entry(7)],
         ..Message::default()
     };
+    let continued = Message { index: Some(7), commit: Some(7), entries: vec![entry(8)], ..append.clone() };
     let other = Message { to: Some(9), ..Message::default() };
+    let sent = [&append, &other, &continued, &continued, &append];
     for codec in [Codec::Prost, Codec::FixedWidth] {
-        let mut bytes = Vec::new();
-        [&append, &other, &append].into_iter().for_each(|message| codec.encode(message, &mut bytes));
-        let mut bytes = Bytes::from(bytes);
-        for wanted in [&append, &other, &append] {
+        let (mut bytes, mut next) = (Vec::new(), Position::default());
+        sent.into_iter().for_each(|message| codec.encode(message, &mut bytes, &mut next));
+        let (mut bytes, mut next) = (Bytes::from(bytes), Position::default());
+        for wanted in sent {
             let mut message = Message::default();
-            codec.decode(&mut message, &mut bytes).expect("a message");
+            codec.decode(&mut message, &mut bytes, &mut next).expect("a message");
             assert_eq!(&message, wanted);
         }
         assert!(bytes.is_empty());
     }
+}
+
+#[test]
+fn only_a_batch_that_repeats_one_order_of_members_is_gathered() {
+    let is_gathered = |ids: &[u64]| {
+        let batch = Vec::from_iter(ids.iter().map(|&id| Message { to: Some(id), ..Message::default() }));
+        is_round_robin(&batch, &[2, 3, 4])
+    };
+    assert!(is_gathered(&[2, 3, 4, 2, 3, 4]));
+    assert!(is_gathered(&[2, 3, 4, 2]));
+    assert!(!is_gathered(&[2, 3, 4]));
+    assert!(!is_gathered(&[2, 3, 4, 2, 4]));
+    assert!(!is_gathered(&[2, 2, 3, 3, 4, 4]));
 }

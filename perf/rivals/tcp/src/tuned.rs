@@ -5,6 +5,7 @@
 //! - Below saturation an idle thread also polls its sockets, for as long as raftring's may.
 //! - With many connections, a thread reads all of them into one buffer, and a saturated leader writes before its messages leave the
 //!   cache. With few connections that costs rate.
+//! - The leader locks each outbox once for a batch. With [`Share::writes_at_once`] it also writes without waking a task.
 
 mod shared_buffer;
 
@@ -28,6 +29,9 @@ const WRITES_PER_POLL: u64 = 5;
 
 /// A thread has many connections from this number on.
 const MANY_CONNECTIONS: usize = 24;
+
+/// A saturated leader writes once this many bytes wait, while they are still in the cache.
+const EARLY_WRITE_BYTES: usize = 48 << 10;
 
 /// Keeps a runtime from sleeping for a while after each read.
 #[derive(Default)]
@@ -72,6 +76,14 @@ pub fn serve(share: Share) -> Result<()> {
         }
         let writes = (!share.is_saturated).then(Arc::default);
         let buffer = (share.ends.len() >= MANY_CONNECTIONS).then(Arc::default);
+        for end in &share.ends {
+            end.socket.set_nonblocking(true)?;
+            if share.writes_at_once && end.is_leaders {
+                end.outbox.write_early(end.socket.try_clone()?, 0);
+            } else if share.is_saturated && buffer.is_some() {
+                end.outbox.write_early(end.socket.try_clone()?, EARLY_WRITE_BYTES);
+            }
+        }
         let exchange = |end| tokio::spawn(exchange(end, Arc::clone(&poller), writes.clone(), buffer.clone()));
         let connections = Vec::from_iter(share.ends.into_iter().map(exchange));
         if let Some((load, leader)) = share.load {
@@ -91,10 +103,6 @@ async fn exchange(
     writes: Option<Arc<Mutex<u64>>>,
     buffer: Option<Arc<SharedBuffer>>,
 ) -> Result<()> {
-    end.socket.set_nonblocking(true)?;
-    if writes.is_none() && buffer.is_some() {
-        end.outbox.write_early(end.socket.try_clone()?);
-    }
     let (reader, writer) = TcpStream::from_std(end.socket)?.into_split();
     let mut reading = pin!(async {
         let after_read = || poller.note_read();
