@@ -56,11 +56,16 @@ add_release() {
     unpack_release "$1" && add_todays "$1" echo tests/transport/rolling_upgrade/echo.rs && add_todays "$1" member "$2"
 }
 
+# add_inputs <commit>: this program also turns on compression in the others of that release, with which it is built.
+add_inputs() {
+    add_package "$1" inputs "$PWD/tests/transport/rolling_upgrade/inputs.rs" \
+        "raftring = { path = \"$target/released/$1\", features = [\"zstd\"] }"
+}
+
 add_latest_release() {
     rm -rf "$target/released/$latest_release/programs"
     add_release "$latest_release" member/ctl/examples/released_server.rs &&
-        add_package "$latest_release" inputs "$PWD/tests/transport/rolling_upgrade/inputs.rs" \
-            'raftring = { workspace = true, features = ["zstd"] }' &&
+        add_inputs "$latest_release" &&
         add_its_own "$latest_release" ctl member/ctl
 }
 
@@ -123,6 +128,7 @@ step_build_first_release() {
 step_build_old_releases() {
     add_latest_release &&
         add_release 9aaea501 member/ctl/examples/released_server.rs &&
+        add_inputs 9aaea501 &&
         add_its_own 9aaea501 ctl member/ctl &&
         add_release 4b5b3497 member/ctl/examples/released_server.rs &&
         add_todays 4b5b3497 engine tests/transport/rolling_upgrade/engine.rs &&

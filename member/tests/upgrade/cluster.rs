@@ -80,7 +80,7 @@ impl Cluster {
         command.arg((self.starts + 1).to_string()).arg(self.directory(at)).arg(&self.urls[at]);
         command.args(&self.urls[..self.initial]);
         command.env("RAFTRING_TOKEN", TOKEN).env("APP_VERSION", self.app_version.to_string());
-        // The releases ignore this, so an upgrade of members with shards turns it on.
+        // Releases before 0.8.0 ignore this, so an upgrade of their members with shards turns it on.
         command.env("RAFTRING_COMPRESSION", "all");
         match self.kind {
             Kind::WithoutShards => command.envs((at == REPLICA).then_some(("READ_REPLICA", "1"))),

@@ -119,11 +119,16 @@ fn a_member_of_0_7_0_is_upgraded_beside_todays() {
     upgrade_from(V0_7);
 }
 
-/// Goal: each release grants the credits that the other needs, expands what the other compresses, and confirms an orderly close.
 #[cfg(feature = "zstd")]
 #[test]
 #[ignore = "long"]
 fn the_inputs_of_0_7_0_exchange_bytes_with_todays() {
+    exchange_bytes_with_inputs_of(V0_7);
+}
+
+/// Goal: each release grants the credits that the other needs, expands what the other compresses, and confirms an orderly close.
+#[cfg(feature = "zstd")]
+fn exchange_bytes_with_inputs_of(commit: &str) {
     use std::thread;
     use std::time::Instant;
 
@@ -133,7 +138,7 @@ fn the_inputs_of_0_7_0_exchange_bytes_with_todays() {
     use crate::common::compressed_bytes_in;
     use crate::released_surface::closing::CLOSE_WAIT;
 
-    let Some(program) = release::program("inputs", V0_7) else { return };
+    let Some(program) = release::program("inputs", commit) else { return };
     for (id, peer) in [(1, 2), (2, 1)] {
         let (peers, mut inputs) = inputs::start(id).expect("it starts");
         let transport = peers.transport();
@@ -172,8 +177,15 @@ fn the_inputs_of_0_7_0_exchange_bytes_with_todays() {
     }
 }
 
-/// `tests/run.sh old_upgrades` runs this test, and CI does not.
+/// `tests/run.sh old_upgrades` runs these tests, and CI does not.
 mod with_0_8 {
+    #[cfg(feature = "zstd")]
+    #[test]
+    #[ignore = "long"]
+    fn its_inputs_exchange_bytes_with_todays() {
+        super::exchange_bytes_with_inputs_of(super::V0_8);
+    }
+
     #[test]
     #[ignore = "long"]
     fn a_member_is_upgraded_beside_todays() {
