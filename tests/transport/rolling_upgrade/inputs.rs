@@ -1,5 +1,5 @@
 //! An engine on `Inputs` that compresses, and sends back the bytes that it receives. `tests/run.sh` also builds this file as a
-//! program against 0.7.0, so it uses only that release's API.
+//! program against 0.7.0 and 0.8.0, so it uses only the API of 0.7.0.
 
 use std::error::Error;
 use std::time::Duration;

@@ -163,11 +163,13 @@ fn exchange_bytes_with_inputs_of(commit: &str) {
 
         // The thread that takes the inputs also reads the links.
         let reader = thread::spawn(move || while !matches!(inputs.receive(None), Some(Input::Stopped)) {});
-        let response = transport.request(peer, StreamKind::Message, "", PATIENCE).expect("it is sent");
-        let metrics = String::from_utf8(response.wait().expect("its metrics").into()).expect("UTF-8");
-        for [before, after] in [compressed_bytes(transport), compressed_bytes_in(&metrics)] {
-            assert!(after < before / 2, "{before} bytes became {after}");
-        }
+        // A stream adds its counters to the metrics only at its next tick.
+        wait_until("both have halved their bytes", || {
+            let response = transport.request(peer, StreamKind::Message, "", PATIENCE).expect("it is sent");
+            let metrics = String::from_utf8(response.wait().expect("its metrics").into()).expect("UTF-8");
+            let sizes = [compressed_bytes(transport), compressed_bytes_in(&metrics)];
+            sizes.iter().all(|&[before, after]| before > 6 << 20 && after < before / 2)
+        });
 
         let began = Instant::now();
         let stop = transport.stop();
