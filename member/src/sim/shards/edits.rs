@@ -147,11 +147,11 @@ impl World<'_> {
         let id = self.member(at).id;
         self.switch_off(at);
         self.run_for(REPLACE_AFTER)?;
-        self.run_with_room_until(|world| world.cluster.root.table().count_at(MemberId(id)) == 0)?;
+        self.run_until(|world| world.cluster.root.table().count_at(MemberId(id)) == 0)?;
         self.run_until_healthy()
     }
 
-    /// Repeats the call while it is refused. The member's replicas may have outgrown the volumes of the others.
+    /// Repeats the call while it is refused.
     pub(super) fn remove_until_gone(&mut self, caller: usize, at: usize) -> Result<(), Broken> {
         let id = self.machines[at].id.ok_or("the machine has no member")?;
         for _ in 0..100 {
@@ -160,7 +160,6 @@ impl World<'_> {
             }
             self.remove(caller, id);
             self.run_for(SECOND)?;
-            self.enlarge_outgrown_volumes();
         }
         Err(format!("member {id} is not removed: {}", self.describe()))
     }

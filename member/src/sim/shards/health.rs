@@ -42,20 +42,11 @@ impl World<'_> {
         check(self.cluster.early_answers.is_empty(), || {
             format!("answered writes are lost: {:?}", self.cluster.early_answers)
         })?;
-        self.run_with_room_until(|world| world.is_healthy() && world.problems().is_empty())?;
+        self.run_until(|world| world.is_healthy() && world.problems().is_empty())?;
         self.poll_until(|world| world.members().all(|(at, _)| world.has_no_garbage(at)))
     }
 
-    /// Like `run_until`, with an operator who enlarges the volumes if a state has outgrown them.
-    pub(super) fn run_with_room_until(&mut self, is_over: impl Fn(&Self) -> bool) -> Result<(), Broken> {
-        self.run_until(|world| is_over(world) || world.has_outgrown_volumes())?;
-        if !is_over(self) {
-            self.enlarge_outgrown_volumes();
-        }
-        self.run_until(is_over)
-    }
-
-    /// The operator follows the health if it rightly asks for room.
+    /// The operator follows the health whenever it rightly asks for room.
     pub(super) fn enlarge_outgrown_volumes(&mut self) {
         if self.has_outgrown_volumes() {
             self.print(format_args!("the operator enlarges the volumes"));

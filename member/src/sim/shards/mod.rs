@@ -196,6 +196,7 @@ impl Cluster for WithShards {
     }
 
     fn call(world: &mut World<'_>, at: usize) -> Result<(), Broken> {
+        world.enlarge_outgrown_volumes();
         world.make_calls(at);
         Ok(())
     }
