@@ -10,7 +10,8 @@ use crate::sim::history::check;
 use crate::sim::world::{FOR_EVER, MS, SECOND};
 use crate::{Cure, Error, Pending, Problem, Refusal};
 
-/// Advice that leads in a circle uses these up.
+/// Advice that leads in a circle uses these up. They count again from the time when the operator gives up the right replica: until
+/// then it ignores the advice to choose another one.
 const ROUNDS_MAX: usize = 150;
 
 /// The operator follows this many refusals in a row, and then looks at the health again.
@@ -25,13 +26,16 @@ impl World<'_> {
         for machine in &mut self.machines {
             machine.crowd(u64::from(u32::MAX), FOR_EVER);
         }
-        for _ in 0..ROUNDS_MAX {
+        let mut rounds = 0;
+        while rounds < ROUNDS_MAX {
             self.check_if_flaws_are_hidden()?;
             let cures = self.printed_cures();
             if cures.is_empty() && self.is_healthy() && self.stays_healthy()? {
                 return if self.cluster.verdicts.has_erred { Ok(()) } else { self.check_states_are_right() };
             }
+            let has_given_up = self.has_given_up_right_replica();
             self.follow(cures)?;
+            rounds = if self.has_given_up_right_replica() == has_given_up { rounds + 1 } else { 0 };
             let pause = self.random(3 * SECOND);
             self.run_for(pause)?;
         }

@@ -195,9 +195,13 @@ impl World<'_> {
     /// In the end the operator chooses another replica, as the refusal advises. The right state must then be kept.
     pub(super) fn note_right_replica_is_behind(&mut self) {
         self.cluster.verdicts.refused_choices += 1;
-        if self.cluster.verdicts.refused_choices == REFUSED_CHOICES_MAX {
+        if self.has_given_up_right_replica() {
             self.expect_kept_state();
         }
+    }
+
+    pub(super) const fn has_given_up_right_replica(&self) -> bool {
+        self.cluster.verdicts.refused_choices >= REFUSED_CHOICES_MAX
     }
 
     /// A rebuild may count on a source that has only just been lost, as it may on one that is lost right after the call. If it has
