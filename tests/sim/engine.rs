@@ -1,6 +1,7 @@
 //! An engine that reads its links itself. It handles one input in each step, so its core can run between any two.
 
 use std::cell::{Cell, RefCell};
+use std::sync::mpsc::TryRecvError;
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
@@ -118,10 +119,11 @@ impl Engine {
     /// Takes the input that is left after the transport has stopped.
     pub(crate) fn finish(&self) {
         loop {
-            let input = self.waits.borrow_mut().try_receive();
-            match input.expect("a stopped transport always has input") {
-                Input::Stopped => return,
-                input => self.handle(input, None),
+            let input = self.waits.borrow_mut().try_recv();
+            match input {
+                Ok(input) => self.handle(input, None),
+                Err(TryRecvError::Disconnected) => return,
+                Err(TryRecvError::Empty) => panic!("a stopped transport always has input"),
             }
         }
     }

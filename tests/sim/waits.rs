@@ -4,6 +4,7 @@ use std::cell::RefCell;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::mpsc::TryRecvError;
 use std::task::{Context, Poll, Waker};
 
 use raftring::simulation::{ThreadInputs, Woken, start_task};
@@ -89,11 +90,11 @@ impl<T: Send + 'static> Waits<T> {
         }
     }
 
-    pub(crate) fn try_receive(&mut self) -> Option<Input<T>> {
+    pub(crate) fn try_recv(&mut self) -> Result<Input<T>, TryRecvError> {
         self.cancel();
         match &mut self.on {
-            On::Thread { inputs, .. } => inputs.0.try_receive(),
-            On::Task { inputs, .. } => inputs.borrow_mut().try_receive(),
+            On::Thread { inputs, .. } => inputs.0.try_recv(),
+            On::Task { inputs, .. } => inputs.borrow_mut().try_recv(),
         }
     }
 
