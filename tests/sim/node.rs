@@ -160,8 +160,13 @@ impl Node {
     }
 
     pub(crate) fn open_ends(&self) -> Vec<End> {
+        self.ends().filter(|end| !end.is_shut_down()).collect()
+    }
+
+    /// The ends of all connections that this member has had.
+    pub(crate) fn ends(&self) -> impl Iterator<Item = End> {
         let connections = 0..network(|network| network.connections.len());
         let ends = connections.flat_map(|connection| [0, 1].map(|side| End { connection, side }));
-        ends.filter(|end| end.member() == self.index && !end.is_shut_down()).collect()
+        ends.filter(|end| end.member() == self.index)
     }
 }

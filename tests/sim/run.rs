@@ -211,6 +211,9 @@ fn restart(world: &mut World, member: usize) {
         end.with_pipe(|pipe| pipe.is_abandoned = true);
         end.hang_up();
     }
+    for end in node.ends() {
+        end.with_pipe(|pipe| pipe.has_exited = true);
+    }
     // The ledger learns what a process that dies has not sent or delivered.
     let stop = node.transport().stop();
     while !stop.is_complete() {

@@ -84,7 +84,7 @@ impl Watch {
         // So does a connection whose process has exited, or seems so after a flipped bit, when another process is admitted.
         let pair = end.with(|connection| connection.members);
         let may_be_former =
-            end.other().with_pipe(|pipe| pipe.is_abandoned) || network(|it| it.has_corrupt(pair));
+            end.other().with_pipe(|pipe| pipe.has_exited) || network(|it| it.has_corrupt(pair));
         let was_displaced = may_be_former && end.is_shut_down() && *error == ReadError::Eof;
         end.other().with_pipe(|pipe| pipe.is_decoded = !has_reading_engine && !was_held && !was_displaced);
         let (what, is_explained) = match error {

@@ -108,6 +108,8 @@ pub(crate) struct Pipe {
     pub(crate) is_decoded: bool,
     /// The writer's process has exited, and could not report what it lost.
     pub(crate) is_abandoned: bool,
+    /// The writer's process has exited, maybe after a close that the reader has not noticed.
+    pub(crate) has_exited: bool,
     /// The writer's stop has said that all was delivered.
     pub(crate) is_confirmed: bool,
 }
