@@ -86,6 +86,8 @@ pub enum Rule {
 
     /// A process that is not the current one waits for a probe of the peer's URL.
     ClaimWaitsForProbe,
+    /// A refusal also lengthens the waits that have begun before it.
+    RefusalLengthensWait,
     /// A claim that may be from a process which has exited must be repeated.
     OutdatedClaimIsRepeated,
     /// A process that has run beside the member stays refused while the URL is silent.

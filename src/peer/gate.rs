@@ -14,6 +14,7 @@ use crate::proto::fault::Side;
 use crate::proto::handshake::start::write_start_probe;
 use crate::proto::link::processes::{Address, Claim, Connectivity, Processes, Verdict};
 use crate::proto::peer_url::PeerUrl;
+use crate::rules::Rule;
 use crate::runtime::clock;
 
 pub(crate) struct Gate {
@@ -39,10 +40,15 @@ impl Gate {
         let peer = &self.peer;
         let connectivity = self.connectivity();
         let waits_until = || peer.shared.processes.lock().waits_until(claim, connectivity);
-        if let Some(until) = waits_until() {
+        let mut deadline = waits_until();
+        if deadline.is_some() {
             self.request_probe();
+        }
+        while let Some(until) = deadline {
             let is_over = || peer.is_stopping() || waits_until().is_none();
             peer.waits.unless(is_over, peer.transport.core.sleep_until(until)).await;
+            // The claim's probe may have waited for that of another claim, whose refusal lengthens the wait.
+            deadline = waits_until().filter(|later| *later > until && Rule::RefusalLengthensWait.holds());
         }
         let connectivity = self.connectivity();
         self.update(|processes| processes.judge(claim, connectivity, clock::now()))

@@ -77,6 +77,7 @@ noticed_by! {
     StalledLinkHasTrial => contract::links_that_die_in_silence_are_replaced_within_a_second,
     LinkOutlastsFailedTrial => contract::a_link_survives_an_outage,
     ClaimWaitsForProbe => processes::a_clone_neither_disturbs_the_member_nor_reaches_raft,
+    RefusalLengthensWait => processes::two_clones_that_start_together_disturb_nothing,
     PostsPassGate => processes::a_clone_neither_disturbs_the_member_nor_reaches_raft,
     OutdatedClaimIsRepeated => processes::the_late_post_of_a_former_process_displaces_nothing,
     TwinStaysRefused => processes::a_refused_clone_takes_over_only_when_the_peers_get_its_url,

@@ -18,6 +18,21 @@ pub(super) fn a_clone_neither_disturbs_the_member_nor_reaches_raft() {
     assert!(cluster.process(ELSEWHERE).take_seen().contains(&Seen::Refused));
 }
 
+/// One probe takes less time than a claim waits, and two in a row take more.
+#[test]
+pub(super) fn two_clones_that_start_together_disturb_nothing() {
+    let mut cluster = Cluster::connected(Mode::RaftStreams);
+    network(|network| network.plan.latency = ms(9));
+    cluster.start(ELSEWHERE);
+    cluster.run(2);
+    cluster.start(ELSEWHERE + 1);
+    cluster.run(500);
+    for seen in cluster.take_seen() {
+        assert_eq!(senders(&seen), [1]);
+        assert!(seen.contains(&Seen::Twins) && !seen.contains(&Seen::Closed));
+    }
+}
+
 #[test]
 pub(super) fn a_refused_clone_takes_over_only_when_the_peers_get_its_url() {
     let mut cluster = Cluster::connected(Mode::Engines);
