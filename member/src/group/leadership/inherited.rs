@@ -75,16 +75,20 @@ impl InheritedDelay {
         }
         let Election { own_delay, former_delay, .. } = *election;
         election.is_inherited |= is_new && is_far_longer(former_delay, own_delay) && own >= former_delay / 2;
-        let mut others = state.membership.voters().filter(|id| *id != state.id());
+        let others =
+            || state.membership.voters().filter(|id| *id != state.id()).map(|id| state.peers.health(id));
         let present = if Rule::ExcuseEndsWithLoad.holds() { waits.longest } else { own };
-        if present >= former_delay / 4 && others.any(|id| is_later_than(state.peers.health(id))) {
+        if present >= former_delay / 4 && others().any(is_later_than) {
             election.loaded_at = now;
         }
         election.is_inherited &= now < election.loaded_at + state.tick * UNLOADED_TICKS;
         election.is_inherited &= now < election.time + state.tick * EXCUSED_TICKS_MAX;
-        let is_own_fault = waits.in_any_role > own / 2 && Rule::SlowDiskIsNotInherited.holds();
+        // A slow disk need not be the longest wait: it also holds up a state in a database, which may then wait several times as long.
+        let is_quicker_in_any_role =
+            |other| is_later_than(other) && is_far_longer(waits.in_any_role, excess(other));
+        let is_own_fault = || others().any(is_quicker_in_any_role) && Rule::SlowDiskIsNotInherited.holds();
         self.is_excused = election.is_inherited
-            && !is_own_fault
+            && !is_own_fault()
             && !is_far_longer(own, former_delay)
             && Rule::InheritedDelayIsExcused.holds();
         self.is_excused

@@ -150,6 +150,25 @@ pub(in crate::sim) fn a_fault_that_moves_to_the_next_leader_makes_it_yield_too<C
     }
 }
 
+/// Late packets move to the next leader, which looks like load. Its disk becomes slow too, although that is the shorter wait.
+pub(in crate::sim) fn a_slow_disk_behind_a_longer_wait_makes_a_new_leader_yield<C: Subject>(build: Build<C>) {
+    assert_needs(
+        Rule::SlowDiskIsNotInherited,
+        build,
+        |_| {},
+        |world, load, first| {
+            Lateness::Delay(Direction::Out, 300 * MS).begin(world, first);
+            load.run(world, 6 * SECOND)?;
+            let second = first_leader(world).1.filter(|at| *at != first).ok_or("the first leader stays")?;
+            Lateness::Delay(Direction::Out, 0).begin(world, first);
+            Lateness::Delay(Direction::Out, 300 * MS).begin(world, second);
+            Lateness::Sync(80 * MS).begin(world, second);
+            load.run(world, 20 * SECOND)?;
+            check(first_leader(world).1.is_some_and(|at| at != second), || world.describe())
+        },
+    );
+}
+
 /// The first leader has a slow disk, and its successor is paused again and again just after its election.
 pub(in crate::sim) fn a_new_leader_with_long_pauses_yields<C: Subject>(build: Build<C>) {
     assert_needs(

@@ -133,6 +133,12 @@ fn a_fault_that_looks_like_load_is_excused_only_for_a_while() {
 
 #[test]
 #[ignore = "long"]
+fn a_slow_disk_behind_a_longer_wait_makes_a_new_leader_yield() {
+    cases::a_slow_disk_behind_a_longer_wait_makes_a_new_leader_yield(build);
+}
+
+#[test]
+#[ignore = "long"]
 fn a_new_leader_with_long_pauses_yields() {
     cases::a_new_leader_with_long_pauses_yields(build);
 }
