@@ -79,6 +79,14 @@ impl Run {
     fn may_be_posted(&self) -> bool {
         matches!(self.topic, Topic::Raft(_)) && self.accepted == 0
     }
+
+    /// A request that still waits behind one `Restarted` is discarded at the next restart, because no process awaits its response.
+    fn may_be_discarded(&self) -> bool {
+        matches!(self.topic, Topic::Request(_))
+            && self.process > 0
+            && self.end.is_some_and(|end| end.with_pipe(|pipe| pipe.has_exited))
+            && network(|network| network.plan.faces[self.pair[1]].is_some())
+    }
 }
 
 impl Ledger {
@@ -279,7 +287,9 @@ impl Ledger {
             } else if !matches!(run.topic, Topic::Request(_)) {
                 refused += run.numbers.len() - run.accepted;
             }
-            if let Some(end) = run.end.filter(|end| !end.with(|connection| connection.is_corrupt)) {
+            let is_checked =
+                |end: &End| !end.with(|connection| connection.is_corrupt) && !run.may_be_discarded();
+            if let Some(end) = run.end.filter(is_checked) {
                 by_end.entry(end).or_default().push(run);
             }
         }
