@@ -19,6 +19,9 @@ use crate::plan::Plan;
 /// A member of the world has the host with its index, and the other hosts are for twins.
 pub(crate) const HOSTS: usize = 6;
 
+/// A process is admitted or refused within this time: the limit of its handshake, and the longest wait for a probe.
+const CLAIM_TIME: Duration = ms(3_000);
+
 thread_local! {
     static NETWORK: RefCell<Network> = RefCell::default();
 }
@@ -77,6 +80,8 @@ pub(crate) struct Connection {
     pub(crate) is_established: [bool; 2],
     is_reset: bool,
     pub(crate) is_corrupt: bool,
+    /// When a bit of the handshake has flipped.
+    handshake_corrupted_at: Option<Instant>,
     /// A fault, a stop or a newer connection justifies that the transport closes this connection.
     pub(crate) may_close: bool,
 }
@@ -184,7 +189,9 @@ impl Network {
     /// Opens a connection, and decides what will happen to it.
     pub(crate) fn connect(&mut self, from: usize, to: usize) -> End {
         let connection = self.connections.len();
-        self.connections.push(Connection { members: [from, to], ..Connection::default() });
+        let corrupted_at = self.between([from, to]).filter_map(|it| it.handshake_corrupted_at).max();
+        let may_close = corrupted_at.is_some_and(|at| now() < at + CLAIM_TIME);
+        self.connections.push(Connection { members: [from, to], may_close, ..Connection::default() });
         self.backlogs[to].push(End { connection, side: 1 });
         self.wake(to, now());
         if self.plan.has_slow_connects {
@@ -297,8 +304,10 @@ impl Network {
         self.put_segment(end, bytes);
     }
 
-    /// The handshake may now be that of another process, or ask for another stream. So it may displace the pair's connections.
+    /// The handshake may now be that of another process, or ask for another stream. So it may displace the pair's connections,
+    /// also those that are opened before it is judged.
     fn corrupt_handshake(&mut self, end: End) {
+        self.connections[end.connection].handshake_corrupted_at = Some(now());
         let pair = self.connections[end.connection].members;
         for connection in &mut self.connections {
             connection.may_close |= pair.iter().all(|member| connection.members.contains(member));
