@@ -17,6 +17,9 @@ use super::fairness::{assert_quick, slowest};
 use crate::common::client::{Request, connect, exchange, read_head};
 use crate::common::{Application, CLUSTER, Member, core_stats, disable_timeouts};
 
+/// `process` panics over a message with this term.
+const FATAL_TERM: u64 = 13;
+
 /// An application that panics once in each callback whose flag is set.
 struct PanickingApplication {
     inner: Arc<Application>,
@@ -48,6 +51,7 @@ fn panic_once(flag: &AtomicBool) {
 impl Raft for PanickingApplication {
     fn process(&self, origin: Origin, messages: &mut Vec<Message>) {
         panic_once(&self.process);
+        assert!(messages.iter().all(|it| it.term() != FATAL_TERM), "planted: the message is fatal");
         if !(self.leaves.load(Ordering::SeqCst) && origin.via != Via::Message) {
             self.inner.process(origin, messages);
         }
@@ -176,8 +180,9 @@ fn a_panic_over_unprocessed_messages_does_not_block_the_core() {
 fn a_panic_over_a_posted_message_closes_only_its_connection() {
     let setup = PanicSetup::start();
     let address = setup.one.local_addr().expect("it listens");
-    setup.application.process.store(true, Ordering::SeqCst);
-    assert_eq!(exchange(address, &Request::post().body(&heartbeat().encode_to_vec())), "");
+    // A late heartbeat of member 2 would take a panic that is planted by a flag.
+    let fatal = Message { term: Some(FATAL_TERM), ..heartbeat() };
+    assert_eq!(exchange(address, &Request::post().body(&fatal.encode_to_vec())), "");
     wait_until("it is reported", || setup.application.inner.saw(reported));
     let mut stream = connect(address);
     stream.write_all(&Request::post().body(&heartbeat().encode_to_vec())).expect("sent");
