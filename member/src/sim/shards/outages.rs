@@ -112,6 +112,12 @@ fn outages_of(shard: u16, events: &[Event]) -> Vec<Range<u64>> {
     outages
 }
 
+/// An outage gets a new record when it affects other groups. Two members may date that change, and each does so at its own review.
+fn is_seam(outages: &[Range<u64>], time: u64) -> bool {
+    let is_continued = |end: u64| outages.iter().any(|next| time < next.start && next.start <= end + STEP);
+    outages.iter().any(|outage| outage.end <= time && is_continued(outage.end))
+}
+
 fn run(seed: u64, counts: &mut Counts) -> Result<(), Broken> {
     let mut draw = draws(seed);
     let world = &mut if seed % 4 < 2 { everywhere(seed, counts) } else { spread(seed, counts) };
@@ -150,7 +156,8 @@ fn run(seed: u64, counts: &mut Counts) -> Result<(), Broken> {
         for time in (began..world.now - BLUR).step_by(STEP as usize) {
             let near = successes.iter().filter(|it| it.abs_diff(time) <= BLUR).count() as u64;
             let is_recorded = outages.iter().any(|outage| outage.contains(&time));
-            let is_right = if is_recorded { near < 2 * BLUR / STEP } else { near > 0 };
+            let is_right =
+                if is_recorded { near < 2 * BLUR / STEP } else { near > 0 || is_seam(&outages, time) };
             check(is_right, || {
                 format!("shard {shard} has {near} writes near {time}, in {outages:?}: {events:#?}")
             })?;
