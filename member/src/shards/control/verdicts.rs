@@ -98,3 +98,91 @@ fn step_toward(row: Row, sources: Sources<'_>, first_version: u64, context: &Con
     }
     Step::propose(context.table, |table| table.shards[usize::from(sources.shard)] = row)
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::Config;
+    use crate::group::status::view::View;
+    use crate::group::time::Now;
+    use crate::rules::SWITCHED_OFF;
+    use crate::shards::health::cluster_clock::ClusterClock;
+    use crate::shards::registry::ReplicaRegistry;
+    use crate::shards::table::Table;
+    use crate::shards::test_support::reports;
+    use crate::test_support::volume_bytes;
+    use crate::wire::ids::ReplicaId;
+    use crate::wire::report::{LeaderReport, MemberReport};
+
+    /// Takes a step in a shard with the replicas 1 to 3, each at the member with its number. Returns the replicas that differ in the
+    /// proposed table, or the refusal.
+    fn different_after(
+        is_third_a_copy: bool,
+        third_keeps_up: bool,
+        step: impl FnOnce(&Context<'_>) -> Step,
+    ) -> Result<Vec<u64>, Refusal> {
+        let mut row = Row { next_id: ReplicaId(1), ..Row::default() };
+        let voters = Vec::from_iter((1..=3).map(|member| row.add(MemberId(member)).0));
+        let ready = if third_keeps_up { voters.clone() } else { voters[..2].to_vec() };
+        let plain = MemberReport { follows_verdicts: true, ..MemberReport::default() };
+        let reports = reports([
+            MemberReport {
+                led: vec![LeaderReport { voters, ready, ..LeaderReport::default() }],
+                ..plain.clone()
+            },
+            plain.clone(),
+            MemberReport { copies: Vec::from_iter(is_third_a_copy.then_some(0)), ..plain },
+        ]);
+        let config = Config { shards: 1, ..Config::new("test", "http://a:1", ["http://a:1"]) };
+        let context = Context {
+            config: &config,
+            own_id: MemberId(1),
+            table: &Table { shards: vec![row], ..Table::default() },
+            root: &View::default(),
+            registry: &ReplicaRegistry::new(&config, volume_bytes()),
+            reports: &Arc::new(reports),
+            now: Now::default(),
+            clock: &ClusterClock::default(),
+        };
+        match step(&context) {
+            Step::Propose(table) => Ok(table.shards[0].different.iter().map(|it| it.replica.0).collect()),
+            Step::Refused(refusal) | Step::RetryLater(refusal) => Err(refusal),
+            _ => panic!("the step neither proposes nor refuses"),
+        }
+    }
+
+    fn without<T>(rule: Rule, run: impl FnOnce() -> T) -> T {
+        SWITCHED_OFF.set(vec![rule]);
+        let result = run();
+        SWITCHED_OFF.set(Vec::new());
+        result
+    }
+
+    #[test]
+    fn a_copy_that_a_verdict_does_not_vouch_for_differs_too() {
+        let judge = |is_copy, equal: &[u64]| {
+            let equal = equal.iter().copied().map(ReplicaId).collect();
+            let verdict = Verdict { index: 7, different: vec![ReplicaId(1)], equal };
+            different_after(is_copy, true, |context| Judgment::new(0, verdict).step(context))
+        };
+        assert_eq!(judge(true, &[2]), Ok(vec![1, 3]));
+        assert_eq!(judge(true, &[2, 3]), Ok(vec![1]));
+        assert_eq!(judge(false, &[2]), Ok(vec![1]));
+        assert_eq!(without(Rule::CopyIsSuspected, || judge(true, &[2])), Ok(vec![1]));
+    }
+
+    #[test]
+    fn a_choice_is_refused_if_its_replica_has_caught_up_by_a_snapshot_meanwhile() {
+        let choose_lagging = |becomes_copy| {
+            let mut choice = Choice::new(0, MemberId(3));
+            let first = different_after(false, false, |context| choice.step(context, false));
+            assert!(matches!(first, Err(Refusal::ReplicaIsBehind(_))), "{first:?}");
+            different_after(becomes_copy, true, |context| choice.step(context, false))
+        };
+        assert_eq!(choose_lagging(false), Ok(vec![1, 2]));
+        assert!(matches!(choose_lagging(true), Err(Refusal::ReplicaIsBehind(_))));
+        assert_eq!(without(Rule::ReplacedStateIsNotChosen, || choose_lagging(true)), Ok(vec![1, 2]));
+    }
+}
