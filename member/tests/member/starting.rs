@@ -117,7 +117,9 @@ fn a_start_that_is_not_admitted_has_metrics_and_is_cancelled() {
     });
     let starting = start(&site, 2);
     wait_for(&starting.watch(), "joining the cluster: no leader has admitted it");
-    assert!(starting.watch().metrics_text().contains("raftring_member_"));
+    assert!(!starting.watch().metrics_text().is_empty());
+    // The member's own metrics begin with the first report of the Raft thread, which the start does not wait for.
+    eventually(|| starting.watch().metrics_text().contains("raftring_member_"));
     starting.cancel().wait().expect("it is released");
     one.allow(&site.url(2)).wait().expect("a leader");
     assert_eq!(start(&site, 2).wait().expect("a member").write("a").wait(), Ok(1));
