@@ -7,7 +7,7 @@
 use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use raftring::raftpb::{Message, MessageType};
+use raftring::raftpb::Message;
 use rustc_hash::FxHashMap;
 use smallvec::SmallVec;
 
@@ -67,14 +67,18 @@ impl Leader {
             self.count(messages, now);
             return Begun::new();
         }
-        let answers = messages.iter().filter(|message| message.is(MessageType::MsgAppResp));
         let begin = |answer: &Message| {
-            let &follower = self.followers.get(&answer.from?)?;
+            // Only the answer to the message in flight ends a round trip. Any other, such as a late answer to a hello,
+            // would start a second one, and wait for a lock that this call may hold.
+            let (follower, numbers) = self.answered(answer)?;
+            if numbers.end != self.meter.sent_to(follower) {
+                return None;
+            }
             let circle = self.circle(follower);
             self.meter.circled(follower, now.saturating_sub(circle.sent_at));
             (!self.meter.is_over()).then(|| self.begin(follower, circle, now))
         };
-        answers.filter_map(begin).collect()
+        messages.iter().filter_map(begin).collect()
     }
 
     /// Counts answers, consecutive ones of a follower together.
@@ -164,6 +168,23 @@ mod tests {
             (6, 0, 2, 2)
         );
         assert!(counted.followers.iter().all(|latencies| latencies.len() == 2));
+    }
+
+    #[test]
+    fn late_and_repeated_answers_start_no_round_trip() {
+        let plan = Plan { mode: Mode::Rtt, followers: 1, ..push() };
+        let meter = Arc::new(Meter::new(&plan));
+        let leader = Leader::new(&plan, &meter);
+        meter.open();
+        let hello_back = meter.messages.hello_back(0);
+        assert_eq!(leader.process(std::slice::from_ref(&hello_back)).len(), 0);
+        let answer = meter.messages.answer(&leader.start()[0].message);
+        assert_eq!(
+            leader.process(&[hello_back.clone(), hello_back, answer.clone(), answer.clone()]).len(),
+            1
+        );
+        assert_eq!(leader.process(&[answer]).len(), 0);
+        assert_eq!((meter.sent_to(0), meter.missing()), (2, 1));
     }
 
     #[test]
