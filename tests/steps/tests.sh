@@ -201,7 +201,7 @@ step_variants() {
         local all_tests=(--tests -- --include-ignored "${without_other_steps[@]}")
         step "epoll" with RAFTRING_REQUIRE_{ALL,IO_URING}= "$epoll" test_with "${all_tests[@]}"
         step "epoll, long binaries" with RAFTRING_REQUIRE_{ALL,IO_URING}= "$epoll" test_with "${long_binaries[@]}" "${all_tests[@]:1}"
-        step "epoll, unpublished packages" with RAFTRING_REQUIRE_{ALL,IO_URING}= "$epoll" test_unpublished "${all_tests[@]}"
+        step "epoll, unpublished packages" with RAFTRING_REQUIRE_{ALL,IO_URING}= "$epoll" with_few_threads test_unpublished "${all_tests[@]}"
         variant "epoll, ENOSYS" "$(refusing_io_uring ENOSYS)" -- "${brief[@]}"
         step "epoll, benchmarks" "$target/debug/examples/without_io_uring" EPERM \
             perf/run.sh --quick

@@ -14,7 +14,7 @@ const PROGRAMS: [(&str, &str); 3] = [
 ];
 
 /// Runs all programs, until each has moved something: nothing flows while others have the processors, or before the
-/// handshakes of TLS are done. So each run is longer than the last one.
+/// handshakes of TLS are done. So each run is twice as long as the last one.
 fn run(load: &str) {
     run_and_check(load, |_| ());
 }
@@ -24,7 +24,7 @@ fn run_and_check(load: &str, check: impl Fn(&Run)) {
     for (name, path) in
         PROGRAMS.into_iter().filter(|(name, _)| *name == "tcp-tokio" || !load.contains("--tls"))
     {
-        let runs = (1..=10).map(|run| run_once(name, path, load, 200 * run));
+        let runs = (0..10).map(|run| run_once(name, path, load, 200 << run));
         assert!(runs.inspect(&check).any(|run| run.result.msgs_per_s > 0.0), "{name} {load}: nothing flows");
     }
 }
