@@ -21,7 +21,7 @@ build_etcd() (
 )
 
 step_etcd() {
-    local release left_out cluster=(test_unpublished --bin raft_server --test cluster)
+    local release left_out cluster=(with_few_threads test_unpublished --bin raft_server --test cluster)
     for release in "${etcd_releases[@]}"; do
         if [ ! -x "$target/etcd/$release/etcd" ] && ! build_etcd "$release" "$target/etcd/$release"; then
             tail "$target/etcd/$release/build.log"
