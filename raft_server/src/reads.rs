@@ -11,15 +11,15 @@ const RETRY: Duration = Duration::from_millis(200);
 
 pub(crate) struct Reads<R> {
     reads: Vec<Read<R>>,
-    /// The context of the pending request, and when it was sent.
+    /// The context of the latest request while it has no result, and when it was sent.
     request: Option<(u64, Instant)>,
 }
 
 struct Read<R> {
     read: R,
     deadline: Instant,
-    /// The context of the request that the read belongs to.
-    context: Option<u64>,
+    /// The contexts of the requests that were sent while the read waited. The result of each of them serves it.
+    contexts: Vec<u64>,
     /// The read can be served when this entry is applied.
     index: Option<u64>,
 }
@@ -32,7 +32,7 @@ impl<R> Default for Reads<R> {
 
 impl<R> Reads<R> {
     pub(crate) fn add(&mut self, read: R, deadline: Instant) {
-        self.reads.push(Read { read, deadline, context: None, index: None });
+        self.reads.push(Read { read, deadline, contexts: Vec::new(), index: None });
     }
 
     /// True if a request with `context` is due, for all reads without an index.
@@ -41,16 +41,17 @@ impl<R> Reads<R> {
         if waiting.peek().is_none() || self.request.is_some_and(|(_, sent)| now < sent + RETRY) {
             return false;
         }
-        waiting.for_each(|read| read.context = Some(context));
+        waiting.for_each(|read| read.contexts.push(context));
         self.request = Some((context, now));
         true
     }
 
-    /// Handles the result of a request. The result of an earlier request is ignored.
+    /// Handles the result of a request. A late result counts too, because every round trip may take longer than
+    /// [`RETRY`].
     pub(crate) fn confirm(&mut self, context: u64, index: u64) {
-        if self.request.take_if(|(sent, _)| *sent == context).is_some() {
-            let confirmed = self.reads.iter_mut().filter(|read| read.context == Some(context));
-            confirmed.for_each(|read| read.index = Some(index));
+        self.request.take_if(|(sent, _)| *sent == context);
+        for read in self.reads.iter_mut().filter(|read| read.contexts.contains(&context)) {
+            read.index.get_or_insert(index);
         }
     }
 
@@ -91,16 +92,26 @@ mod tests {
     }
 
     #[test]
-    fn a_request_without_an_answer_is_repeated_and_its_late_answer_ignored() {
+    fn a_request_without_an_answer_is_repeated_and_its_late_answer_serves_only_earlier_reads() {
         let (now, mut reads) = (Instant::now(), Reads::default());
         reads.add("a", now + LONG);
         assert!(reads.request(1, now));
         reads.add("b", now + LONG);
         assert!(reads.request(2, now + RETRY), "repeated, for both");
         reads.confirm(1, 5);
-        assert!(reads.take_ready(u64::MAX).is_empty());
+        assert_eq!(reads.take_ready(u64::MAX), ["a"]);
         reads.confirm(2, 6);
-        assert_eq!(reads.take_ready(6), ["a", "b"]);
+        assert_eq!(reads.take_ready(6), ["b"]);
+    }
+
+    #[test]
+    fn the_repetition_of_a_lost_request_serves_its_reads() {
+        let (now, mut reads) = (Instant::now(), Reads::default());
+        reads.add("a", now + LONG);
+        assert!(reads.request(1, now));
+        assert!(reads.request(2, now + RETRY));
+        reads.confirm(2, 6);
+        assert_eq!(reads.take_ready(6), ["a"]);
     }
 
     #[test]
