@@ -1,7 +1,7 @@
 # Compares the public items of the published libraries with those of the latest release.
 
-# The commit of 0.8.0, which has all items of the releases before it.
-signatures_release=9aaea501
+# The last change of code in 0.9.0, which has all items of the releases before it.
+signatures_release=7974cb46
 
 # describe_libraries <workspace> <directory>: puts rustdoc's JSON of each published library into that directory.
 describe_libraries() {
