@@ -5,13 +5,14 @@ signatures_release=7974cb46
 
 # describe_libraries <workspace> <directory>: puts rustdoc's JSON of each published library into that directory.
 describe_libraries() {
-    local build=$target/signatures
-    rm -f "$build"/doc/*.json
+    local output=$target/signatures
+    rm -f "$output"/doc/*.json
     # cargo-semver-checks would do this itself, but with the latest dependencies and one build for each library.
-    RUSTC_BOOTSTRAP=1 RUSTDOCFLAGS="-Z unstable-options --output-format json --document-private-items --document-hidden-items --cap-lints allow" \
-        cargo doc --manifest-path "$1/Cargo.toml" --target-dir "$build" --locked --no-deps --lib \
+    # This build shares its intermediate files with the step `lints`, which has checked most dependencies.
+    CARGO_BUILD_BUILD_DIR=$target RUSTDOC=$PWD/tests/tools/rustdoc-json.sh \
+        cargo doc --manifest-path "$1/Cargo.toml" --target-dir "$output" --locked --no-deps --lib \
         "${libraries[@]/#/--package=}" --features "$documented_features" || return
-    mkdir -p "$2" && mv "$build"/doc/*.json "$2"
+    mkdir -p "$2" && mv "$output"/doc/*.json "$2"
 }
 
 # The wrapper changes the hashes of the release's own crates, whose files would otherwise replace those of today's crates.

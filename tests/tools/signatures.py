@@ -5,6 +5,7 @@ Both files are rustdoc's JSON, with private and hidden items. Each library becom
 prints the released facts that no longer hold, and exits with 1 if there are any. cargo-semver-checks sees neither types nor hidden names.
 """
 
+import gc
 import json
 import sys
 from collections.abc import Iterator
@@ -130,6 +131,8 @@ def is_required(member: Item) -> bool:
 
 
 def main() -> int:
+    # The millions of parsed objects have no cycles, and the search for them would take most of the time.
+    gc.disable()
     released, current = libraries = [Library(file) for file in sys.argv[1:3]]
     paths = sorted(released.items.keys() & current.items.keys(), key=lambda path: (len(path), path), reverse=True)
     for library in libraries:
