@@ -28,10 +28,15 @@ short_steps() {
     finish_background
 }
 
+checks_with_todays_rust() {
+    need protoc protobuf-compiler
+    run scripts dependencies lints features signatures
+}
+
 # These three steps are `--long`, and the jobs of the workflow.
 step_checks() {
-    need protoc protobuf-compiler
-    run scripts dependencies lints features rust_version signatures
+    checks_with_todays_rust
+    run rust_version
 }
 
 step_simulators() {
@@ -46,9 +51,10 @@ step_processes() {
 long_steps() {
     # A step in the background that installed it could meet the lock of another installation.
     need valgrind valgrind
-    # This step gets the CPU time that the builds and the tests with real processes leave.
-    in_background 19 simulators
-    run processes checks
+    # These steps get the CPU time that the builds and the tests with real processes leave.
+    in_background 19 simulators rust_version
+    run processes
+    checks_with_todays_rust
     finish_background
 }
 
