@@ -28,15 +28,10 @@ short_steps() {
     finish_background
 }
 
-checks_with_todays_rust() {
-    need protoc protobuf-compiler
-    run scripts dependencies lints features signatures
-}
-
 # These three steps are `--long`, and the jobs of the workflow.
 step_checks() {
-    checks_with_todays_rust
-    run rust_version
+    need protoc protobuf-compiler
+    run scripts dependencies lints features rust_version signatures
 }
 
 step_simulators() {
@@ -51,10 +46,9 @@ step_processes() {
 long_steps() {
     # A step in the background that installed it could meet the lock of another installation.
     need valgrind valgrind
-    # These steps get the CPU time that the builds and the tests with real processes leave.
-    in_background 19 simulators rust_version
-    run processes
-    checks_with_todays_rust
+    # This step gets the CPU time that the builds and the tests with real processes leave.
+    in_background 19 simulators
+    run processes checks
     finish_background
 }
 
