@@ -132,7 +132,7 @@ compare_servers() {
             --leader-only --clients 1,16,128 "$@"
     fi
     if has --slow-disk; then
-        cc -shared -fPIC -o "$target/slow_sync.so" "$root/perf/slow_sync.c"
+        cc -std=c23 -shared -fPIC -o "$target/slow_sync.so" "$root/perf/slow_sync.c"
         say "etcd calls the kernel without libc and would not notice the slow disk, so it is SKIPPED"
         exec "$target/go-writes" --http "raftring=$programs/raft_server" --dir "$target/go-writes-data" \
             --slow-sync "$target/slow_sync.so" "$@"

@@ -132,14 +132,14 @@ pub(crate) mod atomic {
     atomic!(AtomicUsize, usize, [fetch_add: usize::wrapping_add, fetch_sub: usize::wrapping_sub]);
 
     impl AtomicUsize {
-        pub(crate) fn fetch_update(
+        pub(crate) fn try_update(
             &self,
             set: Ordering,
             fetch: Ordering,
             update: impl Fn(usize) -> Option<usize>,
         ) -> Result<usize, usize> {
             if !is(Weakness::Torn) {
-                return self.0.fetch_update(set, fetch, update);
+                return self.0.try_update(set, fetch, update);
             }
             let before = self.0.load(Ordering::Acquire);
             let after = update(before).ok_or(before)?;

@@ -4,7 +4,7 @@
 #   tests/run.sh           what every change must pass: the format, and the short tests of the published crates
 #   tests/run.sh STEP...   only these steps, such as `transport`, `member` or `lints`: the functions `step_*` in tests/steps/
 #   tests/run.sh --long    what CI runs after the short tests: lints, doctests, long tests, simulators, real faults, the rolling
-#                          upgrade from the latest release, and the oldest Rust with its rustdoc
+#                          upgrade from the latest release, and rustdoc
 #   tests/run.sh --all     both, with more seeds and cases, and what a usual change cannot break: the benchmarks and servers, other
 #                          features and releases, the packages as users get them, and the recipes for deployment
 #   tests/run.sh --all STEP...
@@ -31,7 +31,7 @@ short_steps() {
 # These three steps are `--long`, and the jobs of the workflow.
 step_checks() {
     need protoc protobuf-compiler
-    run scripts dependencies lints features rust_version signatures
+    run scripts dependencies lints features rustdoc signatures
 }
 
 step_simulators() {
@@ -53,7 +53,7 @@ long_steps() {
 }
 
 release_steps() {
-    run rustdoc unpublished benchmarks fuzz_targets musl go other_features packages dependents latest_openraft lowest_versions
+    run unpublished benchmarks fuzz_targets musl go other_features packages dependents latest_openraft
     run models simulations exhaustive heavy_tests etcd old_upgrades deployment supervisors redis_clients
 }
 

@@ -25,7 +25,7 @@ jobs:
     timeout-minutes: ${{ matrix.part == 'all' && 360 || 60 }}
     # The tests need Debian's etcd, and root for namespaces, mounts and io_uring.
     container:
-      image: rust:1-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init
       # Without it, the container would not see the loop devices that tests create.
       volumes:
@@ -38,7 +38,7 @@ jobs:
           persist-credentials: false
       - name: Trust the checkout, which belongs to the runner's user
         run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      # The scripts get nextest, Go and the linters from conda-forge.
+      # The scripts get nextest, Go, GCC and the linters from conda-forge.
       - uses: mamba-org/setup-micromamba@v2
         with:
           micromamba-binary-path: /usr/local/bin/micromamba

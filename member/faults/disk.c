@@ -17,16 +17,16 @@
 enum { HEALTHY = 0, FAILS = 254, HANGS = 255 };
 
 // So much of a slow write reaches the file before the delay. A kill then tears the write, as a power cut would.
-enum { TORN_BYTES = 20 };
+constexpr size_t TORN_BYTES = 20;
 
 // A part of the path: all files, or only those of the journal, of the shards or of the root group.
 static const char *const SCOPES[] = {"", "/data/journal", "/data/shard-", "/data/root"};
 
 static volatile unsigned char *mode;
 
-__attribute__((constructor)) static void map_mode(void) {
+[[gnu::constructor]] static void map_mode() {
     int file = open(getenv("DISK_MODE"), O_RDONLY);
-    mode = mmap(NULL, 2, PROT_READ, MAP_SHARED, file, 0);
+    mode = mmap(nullptr, 2, PROT_READ, MAP_SHARED, file, 0);
     if (mode == MAP_FAILED) abort();
     close(file);
 }

@@ -31,9 +31,8 @@ need ip iproute2
 need tc iproute2
 need ss iproute2
 need nft nftables
-need cc gcc
-need go golang-go
-go list math/rand/v2 iter >/dev/null 2>&1 || missing "Go 1.23 or later"
+cc -std=c23 -E - </dev/null >/dev/null 2>&1 || missing "a compiler for C23, such as GCC 16"
+go list -C "$here/judge" iter >/dev/null 2>&1 || missing "Go 1.27"
 unshare --net --mount --pid --fork --mount-proc true 2>/dev/null || missing "the permission to create namespaces"
 unshare --net sh -c 'ip link add v0 type veth peer name v1 && tc qdisc add dev v0 root tbf rate 1mbit burst 16k limit 16k &&
     nft add table faults' 2>/dev/null || missing "a kernel with veth, tbf and nftables"
@@ -54,7 +53,7 @@ else
 fi
 mkdir -p "$output"
 cp --remove-destination "$built/raftring-faults-server" "$output/server"
-cc -O -Wall -shared -fPIC -o "$output/disk.so" "$here/disk.c"
+cc -std=c23 -O -Wall -shared -fPIC -o "$output/disk.so" "$here/disk.c"
 cd "$here/judge"
 export CGO_ENABLED=0
 go build -o "$output/judge" .

@@ -27,10 +27,10 @@ class Spread:
     high: float
 
     @staticmethod
-    def of(values: Sequence[float]) -> "Spread":
+    def of(values: Sequence[float]) -> Spread:
         return Spread(statistics.median(values), min(values), max(values))
 
-    def inverse(self) -> "Spread":
+    def inverse(self) -> Spread:
         return Spread(1 / self.median, 1 / self.high, 1 / self.low)
 
 

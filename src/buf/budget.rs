@@ -68,7 +68,7 @@ impl Share {
             let sum = (held - self.bytes).saturating_add(bytes);
             (bytes <= self.bytes || bytes <= CONNECTION_BYTES_MAX && sum <= PROCESS_BYTES_MAX).then_some(sum)
         };
-        self.of.bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, resized).map_err(|_| NoRoom)?;
+        self.of.bytes.try_update(Ordering::Relaxed, Ordering::Relaxed, resized).map_err(|_| NoRoom)?;
         self.bytes = bytes;
         self.leave_large_frame();
         Ok(())

@@ -104,7 +104,7 @@ impl<const N: usize> Histogram<N> {
         let bucket = self.bounds.iter().position(|bound| seconds <= *bound);
         bucket.map_or(&self.above, |at| &self.buckets[at]).add(count.into());
         let add = |bits| Some((f64::from_bits(bits) + seconds * f64::from(count)).to_bits());
-        let _always = self.sum.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add);
+        let _always = self.sum.try_update(Ordering::Relaxed, Ordering::Relaxed, add);
     }
 
     /// Iterates over the bounds, each with the number of observations up to it.

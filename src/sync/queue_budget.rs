@@ -133,7 +133,7 @@ impl QueueBudget {
 
     fn reserve(&self, bytes: usize, bytes_max: usize) -> bool {
         let fits = |held: usize| held.checked_add(bytes).filter(|&sum| sum <= bytes_max);
-        bytes == 0 || self.bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, fits).is_ok()
+        bytes == 0 || self.bytes.try_update(Ordering::Relaxed, Ordering::Relaxed, fits).is_ok()
     }
 
     fn enter_shared(&self, payload: &[u8], bytes_max: usize) -> bool {

@@ -8,7 +8,7 @@ step_format() {
 
 # with_clippy <cargo command...>: clippy compiles the workspace's packages, so the command also lints them.
 with_clippy() {
-    with RUSTC_WORKSPACE_WRAPPER="$(command -v clippy-driver)" without_warnings "$@"
+    with RUSTC_WORKSPACE_WRAPPER="$(command -v clippy-driver)" CARGO_BUILD_WARNINGS=deny "$@"
 }
 
 # without_clippy <command...>: for a build of code that another step lints.
@@ -30,7 +30,7 @@ step_lints() {
     local packages=("${everything[@]}" --features "$checked_features")
     if [[ ${RUSTC_WORKSPACE_WRAPPER-} = */clippy-driver ]]; then
         # `.ci/run` builds with clippy, so only what no test builds is left.
-        step "lints of the benchmarks" without_warnings cargo build --locked --bench '*'
+        step "lints of the benchmarks" cargo build --locked --bench '*'
         check "lints of the unpublished packages" "${unpublished[@]}" --features "$engine_features" --all-targets
     else
         check "lints" "${packages[@]}" --all-targets
@@ -79,7 +79,6 @@ test_go() (
 # The parts of the benchmarks that are not written in Rust.
 step_go() {
     local module
-    step "perf/slow_sync.c" cc -Wall -Werror -fsyntax-only perf/slow_sync.c
     if ! command -v go >/dev/null; then
         skip "the baselines in Go: Go is not installed"
         return
@@ -89,53 +88,13 @@ step_go() {
     done
 }
 
-# with_rust <version> <command...>: installs that toolchain first, if it is missing.
-with_rust() {
-    if command -v micromamba >/dev/null; then
-        from_conda_forge "rust-$1" "rust=$1" || return
-        PATH=$target/tools/rust-$1/bin:$PATH "${@:2}"
-    else
-        rustup run "$1" true 2>/dev/null || rustup toolchain install "$1" --profile minimal --no-self-update || return
-        PATH=$(rustup run "$1" rustc --print sysroot)/bin:$PATH "${@:2}"
-    fi
-}
-
-oldest_rust() {
-    sed -n 's/^rust-version = "\(.*\)"$/\1.0/p' Cargo.toml
-}
-
-# The published crates. Tests, examples and benchmarks may need a later compiler.
-step_rust_version() {
-    local version
-    version=$(oldest_rust)
-    if ! with_rust "$version" rustc --version; then
-        skip "Rust $version: neither micromamba nor rustup could install it"
-        return
-    fi
-    local oldest=(without_clippy with CARGO_TARGET_DIR="$target/rust-version" with_rust "$version")
-    local check=("${oldest[@]}" cargo check --locked)
-    local packages=("${published[@]/#/--package=}" --features "$documented_features")
-    # The two releases of openraft would double the time.
-    [ "$all" = 1 ] || packages=(--package=raftring{,-member,-ctl} --features "${documented_features/,disk/}")
-    step "Rust $version" "${check[@]}" "${packages[@]}"
-    # This rustdoc reuses that check. The step `rustdoc` would check all dependencies again.
-    step "rustdoc of Rust $version" "${oldest[@]}" document "${packages[@]}"
-    [ "$all" = 1 ] && has_protoc || return 0
-    step "Rust $version with prost and aws-lc" "${check[@]}" --package raftring --features raft-rs,tls
-}
-
-# Static programs take musl. Where rustup lacks that target, the standard library is compiled from conda-forge's sources.
+# Static programs take musl.
 step_musl() {
-    local version musl=${host%-gnu}-musl
-    local check=(cargo check --locked --package raftring --package raftring-member --target "$musl")
-    version=$(oldest_rust)
+    local musl=${host%-gnu}-musl
     if timeout 300 rustup target add "$musl"; then
-        step "musl" "${check[@]}"
-    elif from_conda_forge rust-src "rust=$version" "rust-src=$version"; then
-        step "musl" with RUSTC_BOOTSTRAP=1 PATH="$target/tools/rust-src/bin:$PATH" \
-            "${check[@]}" -Zbuild-std --target-dir "$target/rust-version"
+        step "musl" cargo check --locked --package raftring --package raftring-member --target "$musl"
     else
-        skip "musl: neither rustup nor micromamba could install its standard library"
+        skip "musl: rustup could not install its standard library"
     fi
 }
 

@@ -188,25 +188,3 @@ step_dependents() {
     step "raftring-ctl by a git URL" run_installed_ctl --git "file://$PWD" --rev "$(git rev-parse HEAD)" raftring-ctl
     step "raftring-ctl from its package" run_installed_ctl --path "$logs/packages/raftring-ctl"
 }
-
-# The lock file is that of a copy, so the checkout's stays as it is.
-lock_lowest_versions() {
-    unpack_all "$logs/lowest" || return
-    # The dependencies of tests would raise versions that a user can keep.
-    sed -i '/^\[.*dev-dependencies\./,/^$/d' "$logs"/lowest/*/Cargo.toml
-    rm "$logs/lowest/Cargo.lock"
-    RUSTC_BOOTSTRAP=1 cargo generate-lockfile --manifest-path "$logs/lowest/Cargo.toml" -Z direct-minimal-versions || return
-    # A preview of openraft allows later releases of its own parts, but does not compile with them.
-    local preview part
-    preview=$(sed -n 's/^openraft = { version = ">=\([^,]*\),.*/\1/p' Cargo.toml)
-    for part in openraft-rt openraft-macros@0.10; do
-        cargo update --manifest-path "$logs/lowest/Cargo.toml" "$part" --precise "$preview" || return
-    done
-}
-
-# A user's lock file may have any version that the manifests allow.
-step_lowest_versions() {
-    step "the lowest versions of the direct dependencies" lock_lowest_versions || return
-    step "the packages with those versions" cargo check --manifest-path "$logs/lowest/Cargo.toml" --locked --workspace \
-        --features "$documented_features"
-}

@@ -18,6 +18,11 @@ unpack_release() {
     mkdir -p "$source" && git archive "$1" | tar -x -C "$source"
 }
 
+# as_released <command...>: earlier releases were written for earlier compilers, so their warnings do not count.
+as_released() {
+    with CARGO_BUILD_WARNINGS=allow "$@"
+}
+
 # add_package <commit> <name> <main file> <dependencies>: adds the package of the program released_<name>_<commit>.
 add_package() {
     local package=$target/released/$latest_release/programs/$2-$1
@@ -79,7 +84,8 @@ build_programs() {
     # Both manifests end with their profiles.
     sed -i -e 's|^members = \[$|members = ["programs/*",|' -e '/^\[profile\./,$d' "$manifest"
     sed -n '/^\[profile\./,$p' Cargo.toml >>"$manifest"
-    step "programs of earlier releases" with CARGO_BUILD_BUILD_DIR="$target" RUSTC_WORKSPACE_WRAPPER="$(command -v env)" \
+    step "programs of earlier releases" as_released \
+        with CARGO_BUILD_BUILD_DIR="$target" RUSTC_WORKSPACE_WRAPPER="$(command -v env)" \
         cargo build --manifest-path "$manifest" --target-dir "$target/released/target" "${unpublished[@]}" \
         --example 'released_*_*'
 }
@@ -119,7 +125,7 @@ step_upgrades() {
 step_build_first_release() {
     local source=$target/released/3fb1af7
     has_protoc && unpack_release 3fb1af7 || return
-    step "raft server of 3fb1af7" with CARGO_PROFILE_DEV_DEBUG=false \
+    step "raft server of 3fb1af7" as_released with CARGO_PROFILE_DEV_DEBUG=false \
         cargo build --manifest-path "$source/Cargo.toml" --package raft_server --locked --target-dir "$source/target"
     export RAFTRING_RELEASED_SERVER=$source/target/debug/raft_server
 }

@@ -4,7 +4,7 @@
 prepare() {
     check_arguments "$@"
     if ! command -v cargo >/dev/null; then
-        echo "run.sh: no cargo here: install Rust 1.88 or newer, see https://rustup.rs" >&2
+        echo "run.sh: no cargo here: install Rust 1.100 or newer, see https://rustup.rs" >&2
         exit 1
     fi
     logs=$(mktemp -d)
@@ -22,6 +22,8 @@ prepare() {
     export PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-1}
     export RAFTRING_SIM_BRIEF=${RAFTRING_SIM_BRIEF:-$((1 - all))}
     export RAFTRING_SKIPPED_FILE=$logs/skipped
+    # Otherwise a warning is only printed, so that the tests also pass with the next compiler.
+    [ "$all" = 0 ] || export CARGO_BUILD_WARNINGS=deny
 
     install_test_tools
     install_nextest
@@ -107,15 +109,6 @@ with() (
     done
     "$@"
 )
-
-# without_warnings <cargo command...>: cargo repeats the warnings of what it has built before.
-without_warnings() {
-    local output status=0
-    output=$(mktemp -p "$logs")
-    "$@" 2>&1 | tee "$output" || status=1
-    ! grep -q '^warning: .* generated [0-9]* warning' "$output" || status=1
-    return $status
-}
 
 # Adds up the last lines of `cargo test` and of nextest. The latter indents the output of a test that has failed.
 count_tests() {

@@ -1,4 +1,6 @@
-# Lints of shell files, Python files and workflows, and the tests of Python files.
+# Lints of shell files, Python files, C files and workflows, and the tests of Python files.
+
+python_version=3.15
 
 # These are older than the lints, and are not checked. Add none.
 unchecked_scripts=(
@@ -36,12 +38,13 @@ lint_shell() {
 
 lint_python() {
     local programs=$target/tools/lints/bin file status=0
-    "$programs/ruff" check --no-cache "$@" || status=1
+    local mypy=("$programs/mypy" --python-version "$python_version" --strict --ignore-missing-imports --cache-dir "$target/mypy")
+    "$programs/ruff" check --target-version "py${python_version/./}" --no-cache "$@" || status=1
     for file; do
         case /$file in
         */tests/* | */test_*.py | *_test.py) ;;
         # One at a time, because two scripts may have the same name.
-        *) "$programs/mypy" --strict --ignore-missing-imports --cache-dir "$target/mypy" "$file" || status=1 ;;
+        *) "${mypy[@]}" "$file" || status=1 ;;
         esac
     done
     return $status
@@ -64,6 +67,11 @@ step_scripts() (
         step "actionlint" actionlint
     else
         skip "lints of workflows: no actionlint (conda-forge has it)"
+    fi
+    if install_c_compiler; then
+        step "C files" cc -std=c23 -Wall -Wextra -Werror -fsyntax-only perf/slow_sync.c member/faults/disk.c
+    else
+        skip "lints of C files: no compiler for C23, such as GCC 16"
     fi
     [ "${#python[@]}" != 0 ] || return 0
     step "the tables of perf" python3 -B -m unittest discover --start-directory perf/tables

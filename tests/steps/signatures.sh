@@ -19,7 +19,7 @@ describe_libraries() {
 describe_release() {
     local source=$target/signatures/$signatures_release
     mkdir -p "$source" && git archive "$signatures_release" | tar -x -C "$source" &&
-        with RUSTC_WORKSPACE_WRAPPER="$(command -v env)" describe_libraries "$source" "$logs/released"
+        as_released with RUSTC_WORKSPACE_WRAPPER="$(command -v env)" describe_libraries "$source" "$logs/released"
 }
 
 install_semver_checks() {

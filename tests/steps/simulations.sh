@@ -33,7 +33,7 @@ simulate_members() {
 }
 
 step_member_simulator() {
-    step "building the member's simulator" without_warnings build_member_simulator || return
+    step "building the member's simulator" build_member_simulator || return
     # CI leaves them out by design, so this is no `skip`, which would fail there.
     [ "$RAFTRING_SIM_BRIEF" = 0 ] ||
         echo "SKIPPED: the member's sweeps of mishaps, and its four searches for switched-off rules: --all runs them" >>"$RAFTRING_SKIPPED_FILE"

@@ -68,16 +68,16 @@ refusing_io_uring() {
 }
 
 build_tests() {
-    step "build" without_warnings cargo build --locked --tests
+    step "build" cargo build --locked --tests
 }
 
 # Some long tests start the examples.
 build_long_tests() {
-    build_tests && step "build of the long tests" without_warnings cargo build --locked --examples "${long_binaries[@]}"
+    build_tests && step "build of the long tests" cargo build --locked --examples "${long_binaries[@]}"
 }
 
 build_unpublished() {
-    step "build of the unpublished packages" without_warnings cargo build --locked "${unpublished[@]}" --tests \
+    step "build of the unpublished packages" cargo build --locked "${unpublished[@]}" --tests \
         --bin raftring-member-load
 }
 
@@ -163,11 +163,11 @@ step_benchmarks() {
         --loads 16x256,16xread,4xread+write --dir "$target" --program "member=$load" --program "floor=$load"
     step "benchmark of spread shards, briefly" "$perf" spread --program "$load" --dir "$target" --quick idle 3
     [ "$all" = 1 ] || return 0
-    step "build of the benchmarks of Raft groups" without_warnings cargo build --locked "${unpublished[@]}" \
+    step "build of the benchmarks of Raft groups" cargo build --locked "${unpublished[@]}" \
         --features raftring-engines/raft-rs --bin raft_group --bin many_groups || return
     step "benchmark of a Raft group, briefly" "$target/debug/raft_group" --quick
     step "benchmark of many Raft groups, briefly" "$target/debug/many_groups" --quick
-    step "benchmark of a large state, briefly" without_warnings cargo test --locked --bench large_state --bench spread
+    step "benchmark of a large state, briefly" cargo test --locked --bench large_state --bench spread
 }
 
 step_instructions() {
@@ -219,7 +219,7 @@ other_features=(--package raftring --features "raft-rs tls test-support" --lib -
 
 step_other_features() {
     has_protoc || return
-    step "prost and aws-lc: build and lints" without_warnings cargo test "${other_features[@]}" --locked --no-run || return
+    step "prost and aws-lc: build and lints" cargo test "${other_features[@]}" --locked --no-run || return
     step "prost and aws-lc" test_with "${other_features[@]}"
     [ "$all" = 1 ] || return 0
     step "transports with aws-lc" test_with --package raftring --features "raft-rs tls test-support" --test transport

@@ -122,8 +122,17 @@ from_pypi() {
     python3 -m venv "$directory" && "$directory/bin/pip" install --quiet --disable-pip-version-check "${@:2}"
 }
 
-# What the modules in perf/rivals and etcd 3.7 need.
-go_version=1.26
+has_c_compiler() {
+    cc -std=c23 -E - </dev/null >/dev/null 2>&1
+}
+
+install_c_compiler() {
+    has_c_compiler || conda_program gcc 16
+    has_c_compiler
+}
+
+# What each go.mod requires.
+go_version=1.27
 
 # An older Go is enough if it can download that toolchain.
 has_go() {

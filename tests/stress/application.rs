@@ -70,7 +70,7 @@ impl Application {
 
     /// True if the next item is a slow one.
     pub(crate) fn take_slow_item(&self) -> bool {
-        self.slow_items.fetch_update(SeqCst, SeqCst, |count| count.checked_sub(1)).is_ok()
+        self.slow_items.try_update(SeqCst, SeqCst, |count| count.checked_sub(1)).is_ok()
     }
 
     /// Returns how many messages of a batch a callback on the cores accepts now.

@@ -1,6 +1,6 @@
 module raftring-member/benches/go-libraries
 
-go 1.26.0
+go 1.27
 
 require (
 	github.com/HdrHistogram/hdrhistogram-go v1.4.0

@@ -431,7 +431,7 @@ mod tests {
                     drop(decode(&changed));
                 }
             }
-            let mut newer = request.clone();
+            let mut newer = request;
             newer[0] += 1;
             assert!(matches!(decode(&newer), Err(Invalid::Version(2))));
         }

@@ -67,6 +67,7 @@ impl Disk {
 
     /// The store for a change, after the deferred purge. openraft changes nothing more until a snapshot is installed: its
     /// commands run in order, and the response to the leader, which follows the purge, waits for the state machine.
+    #[expect(clippy::result_large_err, reason = "the error is openraft's")]
     async fn writable<N: NodeId>(&mut self) -> Result<&Store, StorageError<N>> {
         if let Some(purge) = &self.deferred {
             self.store.persist_purge(purge.clone()).await.map_err(unwritten)?;

@@ -58,6 +58,7 @@ impl Member {
         Self::with(network, id, address, disk, map).await.expect("it starts")
     }
 
+    #[expect(clippy::result_large_err, reason = "the error is openraft's")]
     async fn with(
         network: Network<Types>,
         id: u64,

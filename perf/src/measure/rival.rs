@@ -45,7 +45,6 @@ enum Command {
 }
 
 /// Runs the load that the command line names with `player`.
-#[must_use]
 pub fn main(player: &dyn Player) -> ExitCode {
     let run = || {
         signals::end_process_1()?;

@@ -435,9 +435,9 @@ fn write_database(path: &Path, mebibytes: u64) -> Result<()> {
     let mut block = vec![0; 1 << 20];
     let mut state = 1_u64;
     for _ in 0..mebibytes {
-        for word in block.chunks_exact_mut(8) {
+        for word in block.as_chunks_mut().0 {
             state = state.wrapping_mul(0x5851_f42d_4c95_7f2d).wrapping_add(1);
-            word.copy_from_slice(&state.to_be_bytes());
+            *word = state.to_be_bytes();
         }
         file.write_all(&block)?;
     }

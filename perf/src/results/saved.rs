@@ -160,13 +160,11 @@ pub fn read(path: &Path) -> Result<Vec<Report>> {
 
 /// Decodes UTF-8, or UTF-16 with a byte-order mark, as PowerShell saves the output of programs.
 fn decode(bytes: Vec<u8>) -> Result<String> {
-    let unit: fn([u8; 2]) -> u16 = match bytes[..] {
-        [0xff, 0xfe, ..] => u16::from_le_bytes,
-        [0xfe, 0xff, ..] => u16::from_be_bytes,
-        _ => return Ok(String::from_utf8(bytes)?),
-    };
-    let units: Vec<u16> = bytes.chunks_exact(2).map(|pair| unit([pair[0], pair[1]])).collect();
-    Ok(String::from_utf16(&units)?)
+    Ok(match bytes[..] {
+        [0xff, 0xfe, ..] => String::from_utf16le(&bytes)?,
+        [0xfe, 0xff, ..] => String::from_utf16be(&bytes)?,
+        _ => String::from_utf8(bytes)?,
+    })
 }
 
 fn parse(text: &str) -> Result<Vec<Report>> {

@@ -374,10 +374,7 @@ pub(crate) fn encode(list: &[u64]) -> Vec<u8> {
 }
 
 pub(crate) fn decode(bytes: &[u8]) -> Vec<u64> {
-    bytes
-        .chunks_exact(8)
-        .map(|write| u64::from_be_bytes(<[u8; 8]>::try_from(write).expect("8 bytes")))
-        .collect()
+    bytes.as_chunks().0.iter().copied().map(u64::from_be_bytes).collect()
 }
 
 impl Member for Replica {

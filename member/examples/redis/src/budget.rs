@@ -31,7 +31,7 @@ impl Charge {
     /// Adds a value, unless the budget has no room for it.
     pub(crate) fn try_add(&self, bytes: usize) -> bool {
         let add = |used| Some(used + bytes).filter(|sum| bytes <= SMALL_BYTES_MAX || *sum <= BYTES_MAX);
-        let has_room = USED_BYTES.fetch_update(Relaxed, Relaxed, add).is_ok();
+        let has_room = USED_BYTES.try_update(Relaxed, Relaxed, add).is_ok();
         if has_room {
             self.0.fetch_add(bytes, Relaxed);
         }

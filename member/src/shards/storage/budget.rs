@@ -96,7 +96,7 @@ impl Budget {
     fn renew_permit(&self, share: &mut BudgetShare, needs_permit: bool) {
         if needs_permit && !share.has_permit {
             share.has_permit =
-                self.free_permits.fetch_update(Relaxed, Relaxed, |free| free.checked_sub(1)).is_ok();
+                self.free_permits.try_update(Relaxed, Relaxed, |free| free.checked_sub(1)).is_ok();
         } else if !needs_permit && share.has_permit {
             let formerly_free = self.free_permits.fetch_add(1, Relaxed);
             assert!(formerly_free < self.permits_max, "a snapshot permit is returned twice");

@@ -275,8 +275,8 @@ fn a_member_that_has_lost_its_journal_its_root_group_or_all_replicas_does_not_st
 #[ignore = "long"]
 fn a_state_machine_that_panics_at_all_members_stops_only_its_shard() {
     let case = |world: &mut World<'_>| {
-        for at in 0..3 {
-            world.machines[at].app.fails = Some((SHARDS - 1, Step::Apply));
+        for machine in &mut world.machines[..3] {
+            machine.app.fails = Some((SHARDS - 1, Step::Apply));
         }
         world.run_for(5 * SECOND)?;
         world.end(0, End::PowerCut);

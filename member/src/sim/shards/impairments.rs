@@ -128,7 +128,7 @@ impl World<'_> {
         if let Impairment::BrokenLink(one, other) | Impairment::OneWayLink(one, other) = impairment {
             self.forget_stalls_of_links([one, other])?;
         }
-        let drained = Some(healthy).filter(|_| self.random(2) == 0);
+        let drained = (self.random(2) == 0).then_some(healthy);
         self.survive(impairment, drained).map_err(|broken| format!("{impairment:?}: {broken}"))
     }
 

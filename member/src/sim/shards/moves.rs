@@ -429,8 +429,8 @@ fn a_move_whose_snapshot_fails_is_reported() {
         world.suspend_moves(0, 100 * SECOND);
         world.switch_on(3);
         world.run_for(2 * SECOND)?;
-        for at in 0..3 {
-            world.machines[at].app.fails = Some((0, Step::Save));
+        for machine in &mut world.machines[..3] {
+            machine.app.fails = Some((0, Step::Save));
         }
         world.move_replica(0, 0, 3)?;
         world.run_for(SECOND)?;

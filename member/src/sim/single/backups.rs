@@ -83,8 +83,8 @@ impl World<'_> {
         let changes = 1 + self.random(90);
         let size = self.random(bytes.len() as u64);
         let machine = &mut self.machines[at];
-        machine.dir.disk.fail_after(Some(changes).filter(|_| mishap == 0));
-        machine.dir.capacity.set(Some(size).filter(|_| mishap == 1));
+        machine.dir.disk.fail_after((mishap == 0).then_some(changes));
+        machine.dir.capacity.set((mishap == 1).then_some(size));
         let bytes = if mishap == 2 { &bytes[..size as usize] } else { bytes };
         let mut backup = Watched { bytes, dir: &machine.dir, was_read: false };
         let _ = restore_in(&machine.dir, &machine.config, origin, &mut backup);

@@ -269,8 +269,8 @@ fn run(seed: u64, operation: Operation, mishap: Mishap, asks_leader: bool) -> Re
     }
     world.machines[SPARE].is_off = true;
     if operation == Operation::Upgrade {
-        for at in 0..SPARE {
-            world.machines[at].config.protocol = FIRST_PROTOCOL;
+        for machine in &mut world.machines[..SPARE] {
+            machine.config.protocol = FIRST_PROTOCOL;
         }
     }
     world.run_until(|world| world.settled_voters() == 3)?;

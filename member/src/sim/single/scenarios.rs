@@ -155,8 +155,8 @@ fn a_leader_that_cannot_read_or_truncate_its_log_lets_another_one_serve_a_follow
 fn members_that_are_all_slow_keep_their_leader_most_of_the_time() {
     with_cluster(1 << 10, |world, _, _| {
         let term = world.term();
-        for at in 0..MACHINES {
-            world.machines[at].apply_time = SLOW_APPLY + at as u64 * 10 * MS;
+        for (at, machine) in world.machines[..MACHINES].iter_mut().enumerate() {
+            machine.apply_time = SLOW_APPLY + at as u64 * 10 * MS;
         }
         world.pass(60 * SECOND);
         assert!(world.term() <= term + MACHINES as u64, "{} elections", world.term() - term);
@@ -294,8 +294,8 @@ fn a_refusal_names_its_cause() {
         world.machines[follower].config.log_bytes = 1 << 20;
         world.end(follower, End::Kill);
         world.pass(FAULTS_END);
-        for at in 0..MACHINES {
-            world.machines[at].applier_until = FOR_EVER;
+        for machine in &mut world.machines[..MACHINES] {
+            machine.applier_until = FOR_EVER;
         }
         let refusals = [leader, follower].map(|at| world.refusals(at));
         assert_eq!(

@@ -42,6 +42,7 @@ pub(crate) struct Former;
 pub(crate) struct FormerClient(String);
 
 impl FormerClient {
+    #[expect(clippy::result_large_err, reason = "the error is openraft's")]
     async fn call<T: DeserializeOwned, E: std::error::Error>(&self, rpc: Rpc) -> Result<T, Error<E>> {
         http::post(&self.0, rpc).await.map_err(|error| Unreachable::new(&error).into())
     }

@@ -21,6 +21,7 @@ fn cut(file: &SimulatedFile) -> Disk {
     open(&file.after_cut(file.operations(), Survivors::None))
 }
 
+#[expect(clippy::result_large_err, reason = "the error is openraft's")]
 async fn start(network: &Network<Types>, log: Disk, state: Disk) -> Result<Member, Fatal<u64>> {
     Member::with(network.clone(), 2, String::new(), log, Machine::open(state).expect("a map")).await
 }

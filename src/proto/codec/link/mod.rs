@@ -80,8 +80,8 @@ pub(crate) fn frame_head(kind: u8, flags: u8, size: usize) -> [u8; HEAD_BYTES] {
 fn frame_front<const N: usize>(kind: u8, size: usize, integers: &[u64]) -> [u8; N] {
     let mut front = [0; N];
     front[..HEAD_BYTES].copy_from_slice(&frame_head(kind, 0, size));
-    for (place, integer) in front[HEAD_BYTES..].chunks_exact_mut(8).zip(integers) {
-        place.copy_from_slice(&integer.to_le_bytes());
+    for (place, integer) in front[HEAD_BYTES..].as_chunks_mut().0.iter_mut().zip(integers) {
+        *place = integer.to_le_bytes();
     }
     front
 }
