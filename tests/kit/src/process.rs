@@ -28,8 +28,9 @@ pub fn todays_ctl() -> PathBuf {
 #[track_caller]
 pub fn built(name: &str, cargo_flags: &str) -> PathBuf {
     let test = env::current_exe().expect("the path of this test");
-    let path = test.ancestors().nth(2).expect("the directory of the profile").join(name);
-    assert!(path.exists(), "{name} is not built: run `cargo build {cargo_flags}` first");
+    // The test is somewhere below the directory of the profile. cargo does not promise how deep.
+    let path = test.ancestors().map(|directory| directory.join(name)).find(|path| path.is_file());
+    let Some(path) = path else { panic!("{name} is not built: run `cargo build {cargo_flags}` first") };
     path
 }
 
