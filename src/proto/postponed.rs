@@ -28,8 +28,7 @@ impl<T> Postponed<T> {
 
     /// The next report that is due.
     pub fn poll(&mut self, now: Instant) -> Option<T> {
-        self.0.front().filter(|(due, _)| *due <= now)?;
-        self.0.pop_front().map(|(_, report)| report)
+        self.0.pop_front_if(|(due, _)| *due <= now).map(|(_, report)| report)
     }
 }
 

@@ -307,8 +307,7 @@ impl<M: Member, T> Members<M, T> {
             failed: Vec::new(),
             stopped: Vec::new(),
         };
-        while let Some(&(number, id)) = self.syncing.front().filter(|(number, _)| *number <= synced) {
-            self.syncing.pop_front();
+        while let Some((number, id)) = self.syncing.pop_front_if(|(number, _)| *number <= synced) {
             // The member may have been replaced by a member with a later round.
             let waits = |round: &Unsynced| matches!(round, Unsynced::Suspended(own, _) if *own == number);
             if self.members.get(&id).and_then(|slot| slot.unsynced.as_ref()).is_some_and(waits) {

@@ -2,15 +2,13 @@
 //! state may be wrong.
 
 use std::collections::BTreeSet;
-use std::fs::{self, File};
+use std::fs::{self, File, TryLockError};
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use raftring_member::{ListedShard, list_backup};
-use rustix::fs::{FlockOperation, flock};
-use rustix::io::Errno;
 use tempfile::NamedTempFile;
 
 use crate::exit::{Exit, Problem};
@@ -79,7 +77,7 @@ impl<'a> Destination<'a> {
         self.check(new)?;
         file.persist(&self.path).map_err(|error| failed(error.error))?;
         // An fsync can be slow, and other commands need not wait for it.
-        let _ = flock(&directory, FlockOperation::Unlock);
+        let _ = directory.unlock();
         directory.sync_all().map_err(failed)
     }
 }
@@ -159,9 +157,7 @@ fn open_existing(path: &Path, given: &Path) -> Result<Option<File>, Problem> {
 /// locks, or if the wait times out: a job under `flock DIRECTORY` would otherwise wait for itself.
 fn lock(directory: &File) {
     let start = Instant::now();
-    while flock(directory, FlockOperation::NonBlockingLockExclusive) == Err(Errno::WOULDBLOCK)
-        && start.elapsed() < LOCK_TIME_MAX
-    {
+    while matches!(directory.try_lock(), Err(TryLockError::WouldBlock)) && start.elapsed() < LOCK_TIME_MAX {
         thread::sleep(LOCK_PAUSE);
     }
 }

@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::io;
 use std::path::Path;
 
-use rustix::fs::{FlockOperation, Mode, OFlags, flock};
+use rustix::fs::{Mode, OFlags};
 use tempfile::NamedTempFile;
 
 const PREFIX: &str = ".raftring-ctl-";
@@ -17,7 +17,7 @@ pub(crate) fn create(directory: &Path) -> io::Result<NamedTempFile> {
     for _ in 0..ATTEMPTS_MAX {
         let file = tempfile::Builder::new().prefix(PREFIX).suffix(SUFFIX).tempfile_in(directory)?;
         // On a file system without locks, no run removes the file either.
-        let _ = flock(&file, FlockOperation::LockExclusive);
+        let _ = file.as_file().lock();
         if fs::exists(file.path())? {
             return Ok(file);
         }
@@ -37,7 +37,8 @@ pub(crate) fn remove_abandoned(directory: &Path) {
 }
 
 fn lock(path: &Path) -> io::Result<File> {
-    let file = rustix::fs::open(path, OFlags::RDWR | OFlags::NOFOLLOW | OFlags::CLOEXEC, Mode::empty())?;
-    flock(&file, FlockOperation::NonBlockingLockExclusive)?;
-    Ok(file.into())
+    let flags = OFlags::RDWR | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+    let file = File::from(rustix::fs::open(path, flags, Mode::empty())?);
+    file.try_lock()?;
+    Ok(file)
 }

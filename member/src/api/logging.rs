@@ -81,10 +81,10 @@ impl Drain for ToTracing {
         };
         let url = &self.url;
         if record.module().starts_with(env!("CARGO_CRATE_NAME")) {
-            event!("raftring_member", level, %url, "{}", Line(record));
+            event!("raftring_member", level, %url, "{}", line(record));
         } else {
             // Filters match the beginning of a target, so `raft` would also select the other two.
-            event!("raftring_member::raft", level, %url, "{}", Line(record));
+            event!("raftring_member::raft", level, %url, "{}", line(record));
         }
         Ok(())
     }
@@ -92,13 +92,11 @@ impl Drain for ToTracing {
 
 /// Formats the message of a record with its keys and values. They cannot become fields, because the fields of a `tracing` event
 /// must be known at compile time.
-struct Line<'a>(&'a Record<'a>);
-
-impl fmt::Display for Line<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_fmt(*self.0.msg())?;
-        self.0.kv().serialize(self.0, &mut Pairs(f)).map_err(|_| fmt::Error)
-    }
+fn line(record: &Record<'_>) -> impl fmt::Display {
+    fmt::from_fn(|f| {
+        f.write_fmt(*record.msg())?;
+        record.kv().serialize(record, &mut Pairs(f)).map_err(|_| fmt::Error)
+    })
 }
 
 struct Pairs<'a, 'b>(&'a mut fmt::Formatter<'b>);

@@ -267,14 +267,9 @@ pub(crate) fn short_cause(cause: &str) -> String {
     const END_BYTES: usize = CAUSE_BYTES_MAX / 4;
     let mut line = cause.replace(char::is_control, " ");
     if line.len() > CAUSE_BYTES_MAX {
-        let mut middle = CAUSE_BYTES_MAX - END_BYTES - GAP.len()..line.len() - END_BYTES;
-        while !line.is_char_boundary(middle.start) {
-            middle.start -= 1;
-        }
-        while !line.is_char_boundary(middle.end) {
-            middle.end += 1;
-        }
-        line.replace_range(middle, GAP);
+        let start = line.floor_char_boundary(CAUSE_BYTES_MAX - END_BYTES - GAP.len());
+        let end = line.ceil_char_boundary(line.len() - END_BYTES);
+        line.replace_range(start..end, GAP);
     }
     line
 }

@@ -121,7 +121,7 @@ pub fn short_name(mut name: String) -> String {
     if name.len() > NAME_BYTES_MAX {
         let mut hasher = DefaultHasher::new();
         name.hash(&mut hasher);
-        let end = (0..=NAME_BYTES_MAX).rev().find(|&end| name.is_char_boundary(end)).unwrap_or(0);
+        let end = name.floor_char_boundary(NAME_BYTES_MAX);
         name.truncate(end);
         name += &format!("-{:016x}", hasher.finish());
     }

@@ -1,7 +1,6 @@
 use std::fs::{self, OpenOptions};
 use std::path::PathBuf;
 
-use rustix::fs::{FlockOperation, flock};
 use tempfile::TempDir;
 
 use super::*;
@@ -29,9 +28,9 @@ fn open(dir: &TempDir) -> Log {
 /// just forked holds all descriptors until it calls `exec`.
 pub(crate) fn reopen(folder: &Path) -> Result<Log> {
     let file = fs::File::create(folder.join("LOCK"))?;
-    flock(&file, FlockOperation::LockExclusive)?;
+    file.lock()?;
     // Unlock explicitly: this descriptor may have been inherited too.
-    flock(&file, FlockOperation::Unlock)?;
+    file.unlock()?;
     Log::open(folder)
 }
 

@@ -164,7 +164,7 @@ impl WaitingLists {
     /// Removes the first barrier, and returns true, if no message precedes it.
     #[inline]
     pub(crate) fn pop_barrier(&mut self) -> bool {
-        self.barriers.front() == Some(&[0, 0]) && self.barriers.pop_front().is_some()
+        self.barriers.pop_front_if(|barrier| *barrier == [0, 0]).is_some()
     }
 
     /// The lists of a stream were offered, and the application has taken this many messages. Returns those that are dropped.

@@ -217,10 +217,7 @@ impl FaultQueue {
             }
         }
         let mut released = Vec::new();
-        while let Some(entry) = self.delayed.first_entry()
-            && entry.key().0 <= now
-        {
-            let (key, message) = entry.remove_entry();
+        for (key, message) in self.delayed.extract_if(..=(now, u64::MAX), |_, _| true) {
             let class = message.class();
             if self.rules.iter().any(|rule| rule.pauses(class)) {
                 self.paused.insert(key, message);

@@ -171,8 +171,7 @@ impl Prober {
 }
 
 fn truncated(error: &str) -> String {
-    let end = (0..=ERROR_BYTES_MAX.min(error.len())).rev().find(|&end| error.is_char_boundary(end));
-    error[..end.unwrap_or(0)].to_owned()
+    error[..error.floor_char_boundary(ERROR_BYTES_MAX)].to_owned()
 }
 
 /// How much of a response's body is read. It has about fifty bytes, and this fits the smallest block.

@@ -246,8 +246,7 @@ impl Volume {
 
     fn pass_to(&mut self, now: u64) {
         self.now = self.now.max(now);
-        while self.syncing.front().is_some_and(|(end, ..)| *end <= self.now) {
-            let Some((_, file, bytes)) = self.syncing.pop_front() else { break };
+        while let Some((_, file, bytes)) = self.syncing.pop_front_if(|(end, ..)| *end <= self.now) {
             self.files[file].durable = bytes;
             self.synced += 1;
         }

@@ -9,7 +9,6 @@ use std::time::{Duration, Instant};
 
 use raftring_member::{Failure, Layout, Member};
 use raftring_testkit::{Need, skip, wait_for};
-use rustix::fs::{FlockOperation, flock};
 use serde_json::{Value, json};
 
 use crate::fixtures::{Blob, Run, Site, has};
@@ -309,7 +308,7 @@ fn a_backup_waits_for_the_lock_of_its_directory_but_not_forever() {
     let site = Site::new();
     let _member = site.cluster(1, |_| ());
     let directory = File::open(&site.root).expect("a directory");
-    flock(&directory, FlockOperation::LockExclusive).expect("a lock");
+    directory.lock().expect("a lock");
     let start = Instant::now();
     site.expect(0, "backup file");
     assert!(start.elapsed() >= Duration::from_secs(5));

@@ -135,10 +135,7 @@ impl JournalQueue {
 
     /// Returns the next shard whose records have become durable, and which therefore needs a turn.
     pub(super) fn pop_woken(&mut self) -> Option<u16> {
-        if self.waiters.front()?.batch > self.durable {
-            return None;
-        }
-        self.waiters.pop_front().map(|waiter| waiter.shard)
+        self.waiters.pop_front_if(|waiter| waiter.batch <= self.durable).map(|waiter| waiter.shard)
     }
 }
 
@@ -207,10 +204,7 @@ impl<T> WriteBarrier<T> {
     }
 
     fn count_up_to(&mut self, last: u64) -> u64 {
-        while let Some(&batch) = self.uncounted.front()
-            && batch <= last
-        {
-            self.uncounted.pop_front();
+        while let Some(batch) = self.uncounted.pop_front_if(|batch| *batch <= last) {
             self.counted += 1;
             self.await_batch(batch);
         }

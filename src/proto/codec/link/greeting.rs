@@ -35,7 +35,7 @@ impl Hello {
 
 /// Appends an `end` frame with the first 256 bytes of `reason` to `out`.
 pub fn write_end(out: &mut Vec<u8>, reason: &str) {
-    let len = (0..=GREETING_BYTES_MAX).rfind(|&len| reason.is_char_boundary(len)).unwrap_or(0);
+    let len = reason.floor_char_boundary(GREETING_BYTES_MAX);
     out.extend(frame_head(END, 0, len));
     out.extend(&reason.as_bytes()[..len]);
 }
