@@ -15,7 +15,7 @@ enum Message {
 type Write = (String, mpsc::Sender<()>);
 
 fn send(peers: &Peers, to: u64, message: &Message) -> bool {
-    peers.try_send(to, Priority::Bulk, postcard::to_stdvec(message).expect("it serializes")).is_ok()
+    peers.try_send(to, Priority::Bulk, postcard::to_vec(message).expect("it serializes")).is_ok()
 }
 
 fn lead(peers: &Peers, mut inputs: Inputs<Write>) {

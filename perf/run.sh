@@ -138,10 +138,10 @@ compare_servers() {
             --slow-sync "$target/slow_sync.so" "$@"
     fi
     set -- --http "raftring=$programs/raft_server" --dir "$target/go-writes-data" "$@"
-    if build_go etcd-3.6 perf/rivals/go-writes go.etcd.io/etcd/server/v3; then
-        set -- --etcd "etcd-3.6=$target/etcd-3.6" "$@"
+    if build_go etcd-3.7 perf/rivals/go-writes go.etcd.io/etcd/server/v3; then
+        set -- --etcd "etcd-3.7=$target/etcd-3.7" "$@"
     else
-        say "etcd 3.6 did not build, so it is SKIPPED: see the error above"
+        say "etcd 3.7 did not build, so it is SKIPPED: see the error above"
     fi
     if has --member; then
         : # One etcd is enough.

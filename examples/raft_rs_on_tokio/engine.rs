@@ -95,7 +95,7 @@ impl Engine {
         let (id, url): (u64, &str) = postcard::from_bytes(question)?;
         let state = &self.node.store().state;
         if state.urls.get(&id).is_some_and(|known| known == url) {
-            responder.respond(postcard::to_stdvec(&state.urls)?);
+            responder.respond(postcard::to_vec(&state.urls)?);
         } else if !state.removed.contains(&id) {
             // The call checks the ID and the URL, and a member that has moved may be needed for the commit.
             self.peers.add_peer(id, [url])?;
@@ -106,7 +106,7 @@ impl Engine {
 
     /// Without a URL, the member is removed. `apply_change` makes the real `ConfChange` from the context.
     fn propose_change(&mut self, id: u64, url: Option<&str>) -> Outcome {
-        Ok(self.node.propose_conf_change(postcard::to_stdvec(&(id, url))?, ConfChange::default())?)
+        Ok(self.node.propose_conf_change(postcard::to_vec(&(id, url))?, ConfChange::default())?)
     }
 
     fn send(&self, messages: Vec<Message>, reports: &mut Vec<Report>) -> Outcome {

@@ -57,7 +57,7 @@ impl Member {
     }
 
     async fn join(&self, id: u64, seed: &str) -> Outcome {
-        let question = postcard::to_stdvec(&(id, &self.url))?;
+        let question = postcard::to_vec(&(id, &self.url))?;
         let answer = loop {
             match raftring::ask(seed, question.clone(), &GetOptions::default()).await {
                 Err(AskError::Declined) => sleep(RETRY_INTERVAL).await,

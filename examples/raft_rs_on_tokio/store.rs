@@ -65,7 +65,7 @@ impl Storage for Store {
 
     fn snapshot(&self, _index_min: u64, _to: u64) -> raft::Result<Snapshot> {
         let mut snapshot = Snapshot::default();
-        snapshot.set_data(crate::wire::owned(&postcard::to_stdvec(&self.state).expect("it serializes")));
+        snapshot.set_data(crate::wire::owned(&postcard::to_vec(&self.state).expect("it serializes")));
         let metadata = snapshot.mut_metadata();
         metadata.index = self.applied;
         metadata.term = self.term(self.applied)?;

@@ -77,7 +77,7 @@ pub(crate) fn encode(message: &Message) -> Outcome<Vec<u8>> {
             data: &snapshot.data,
         }
     });
-    Ok(postcard::to_stdvec(&WireMessage {
+    Ok(postcard::to_vec(&WireMessage {
         kind: message.get_msg_type() as u8,
         to: message.to,
         from: message.from,

@@ -176,7 +176,7 @@ def measure_redis(seconds: float, directory: Path) -> Round:
 
 
 def build_etcd() -> None:
-    for name, package in ("go-writes", "."), ("etcd-3.6", "go.etcd.io/etcd/server/v3"):
+    for name, package in ("go-writes", "."), ("etcd-3.7", "go.etcd.io/etcd/server/v3"):
         subprocess.run(["go", "build", "-o", TARGET / name, package], cwd=ROOT / "perf/rivals/go-writes", check=True)
 
 
@@ -185,7 +185,7 @@ def measure_etcd(seconds: float, directory: Path) -> Round:
     results = {}
     for load, mode in (SET, []), (GET, ["--reads"]):
         flags = f"--clients {CLIENTS * PIPELINE} --value-size {VALUE_BYTES} --rounds 1 --duration {seconds * load.share}s".split()
-        command = [str(TARGET / "go-writes"), "--etcd", f"etcd={TARGET}/etcd-3.6", "--dir", str(directory), *flags, *mode]
+        command = [str(TARGET / "go-writes"), "--etcd", f"etcd={TARGET}/etcd-3.7", "--dir", str(directory), *flags, *mode]
         output = subprocess.run(command, capture_output=True, text=True, check=True).stdout
         fields = dict(re.findall(r"(\w+)=([\d.]+)", output))
         results[load] = Result(float(fields["writes_per_s"]), float(fields["server_cpu_us_per_write"]))
@@ -254,7 +254,7 @@ def main() -> None:
         systems["redis-server, one"] = partial(measure_redis, options.seconds)
     if shutil.which("go"):
         build_etcd()
-        systems["etcd 3.6"] = partial(measure_etcd, options.seconds)
+        systems["etcd 3.7"] = partial(measure_etcd, options.seconds)
 
     rounds: dict[str, list[Round]] = {name: [] for name in systems}
     with tempfile.TemporaryDirectory(dir=TARGET) as parent:

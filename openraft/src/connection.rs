@@ -12,14 +12,13 @@ use std::sync::{Arc, OnceLock};
 
 use futures_util::future::{Either, select};
 use futures_util::stream::{self, Stream, StreamExt};
-use openraft::alias::{LogIdOf, SnapshotOf, VoteOf};
+use openraft::alias::{SnapshotOf, VoteOf};
 use openraft::base::{BoxFuture, BoxStream};
-use openraft::entry::RaftEntry;
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
 use openraft::network::{RPCOption, RPCTypes, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, SnapshotResponse, StreamAppendError, TransferLeaderRequest, TransferLeaderResponse,
-    VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::type_config::TypeConfigExt;
 use openraft::{OptionalSend, RaftTypeConfig, StorageError};
@@ -28,11 +27,7 @@ use raftring_openraft_shared::wire::{self, Append};
 use raftring_openraft_shared::{Client, Failure, Network, Rejected, SnapshotFailure};
 use tokio::io::{AsyncRead, AsyncSeek};
 
-use crate::names::Names;
 use crate::network::V010;
-
-/// The result that openraft gets for each append in a stream.
-type StreamResult<C> = Result<Option<LogIdOf<C>>, <C as Names>::AppendError>;
 
 /// openraft's RPC client for one member.
 pub struct Connection<C: RaftTypeConfig, D> {
@@ -93,28 +88,20 @@ where
         &mut self,
         rpc: AppendEntriesRequest<C>,
         option: RPCOption,
-    ) -> Result<<C as Names>::AppendResult, RPCError<C>> {
-        let all = rpc.entries.last().map(RaftEntry::log_id);
+    ) -> Result<AppendResult<C>, RPCError<C>> {
         let mut results = self.stream_append(stream::iter([rpc]), option).await?;
         let mut last = Ok(None);
         while let Some(result) = results.next().await {
             last = result?;
         }
-        if let Ok(stored) = &last
-            && all.is_some()
-            && *stored != all
-        {
-            return Ok(C::partial(stored.clone()));
-        }
-        #[allow(clippy::useless_conversion, reason = "earlier releases of 0.10 have another type here")]
-        Ok(last.into())
+        Ok(last)
     }
 
     fn stream_append<'s, S>(
         &'s mut self,
         input: S,
         option: RPCOption,
-    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<StreamResult<C>, RPCError<C>>>, RPCError<C>>>
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<AppendResult<C>, RPCError<C>>>, RPCError<C>>>
     where
         S: Stream<Item = AppendEntriesRequest<C>> + OptionalSend + Unpin + 'static,
     {
@@ -128,12 +115,10 @@ where
             let mut pipeline = this.client.append(input, option.soft_ttl()).await.map_err(failed)?;
             let results = stream::poll_fn(move |cx| pipeline.poll_next(cx));
             let results: BoxStream<'s, _> = Box::pin(results.map(move |result| {
-                let stored = result.map_err(failed)?.map_err(|rejected| match rejected {
-                    Rejected::Conflict(at) => StreamAppendError::Conflict(at),
-                    Rejected::HigherVote(vote) => StreamAppendError::HigherVote(vote),
-                });
-                #[allow(clippy::useless_conversion, reason = "releases have another error")]
-                Ok(stored.map_err(Into::into))
+                Ok(result.map_err(failed)?.map_err(|rejected| match rejected {
+                    Rejected::Conflict(log_id) => AppendError::Conflict { log_id, hint: None },
+                    Rejected::HigherVote(vote) => AppendError::HigherVote(vote),
+                }))
             }));
             Ok(results)
         })

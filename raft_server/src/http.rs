@@ -200,7 +200,6 @@ fn key_of(uri: &Uri) -> Bytes {
 }
 
 /// Receives the value in a request, if there is memory for it.
-#[expect(clippy::result_large_err, reason = "the error is axum's response")]
 async fn receive(request: Request, free_bytes: &Semaphore) -> axum::response::Result<Bytes> {
     let announced = request.body().size_hint().upper().unwrap_or(u64::MAX);
     let bytes = announced.min(VALUE_BYTES_MAX as u64) as u32;
@@ -217,7 +216,6 @@ async fn receive(request: Request, free_bytes: &Semaphore) -> axum::response::Re
     timeout(CLIENT_TIMEOUT, receive).await.map_err(|_| late)?
 }
 
-#[expect(clippy::result_large_err, reason = "the error is axum's response")]
 async fn put(State(api): State<Api>, uri: Uri, request: Request) -> axum::response::Result<Json<Value>> {
     let value = receive(request, &api.free_bytes).await?;
     let key = key_of(&uri);

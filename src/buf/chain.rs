@@ -47,10 +47,10 @@ pub struct Mark {
 #[derive(Debug, Default)]
 pub struct Chain {
     /// Full blocks.
-    blocks: SmallVec<[Block; INLINE_BLOCKS]>,
+    blocks: SmallVec<Block, INLINE_BLOCKS>,
     /// The block being filled; its index is the number of full blocks.
     filling: Block,
-    segments: SmallVec<[Segment; INLINE_SEGMENTS]>,
+    segments: SmallVec<Segment, INLINE_SEGMENTS>,
     /// The bytes of `filling` that follow all segments. Everything after them is free.
     tail: Range<usize>,
     len: usize,

@@ -45,7 +45,7 @@ pub(crate) struct OpenGroup {
 }
 
 /// The other replicas of a group, each with the member that hosts it. Those of a group of three need no allocation.
-type Homes = SmallVec<[(MemberId, MemberId); 2]>;
+type Homes = SmallVec<(MemberId, MemberId), 2>;
 
 impl Groups {
     pub(crate) fn get(&self, id: GroupId) -> Option<Arc<OpenGroup>> {

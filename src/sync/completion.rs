@@ -18,7 +18,7 @@ pub(crate) struct Completion<T> {
 struct State<T> {
     result: Option<T>,
     /// One for each waiter that is polled, with its number.
-    wakers: SmallVec<[(u64, Waker); 1]>,
+    wakers: SmallVec<(u64, Waker), 1>,
     last_number: u64,
     /// Whether a thread has blocked. Notifying is a system call, even without a waiter.
     has_blocked: bool,

@@ -9,7 +9,7 @@ use raft::storage::MemStorage;
 use raftring::raft_rs::{propose, propose_conf_change, step, tick};
 use raftring::raftpb::{self, ConfChange, MessageType};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::nodes::{node_in, round, started};
 use crate::replica::{Replica, converted, deliver, settle};

@@ -8,7 +8,7 @@ use raft::storage::MemStorage;
 use raft::{INVALID_ID, RawNode, StateRole};
 use raftring::raft_rs::Failover;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::failover::{Cluster, LEADER};
 use crate::nodes::round;

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use raftring::simulation::now;
 use rand::distr::uniform::{SampleRange, SampleUniform};
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 /// How often each thing has happened. A simulator that injects no faults finds no bugs.
 pub(crate) type Tally = BTreeMap<&'static str, usize>;

@@ -76,7 +76,7 @@ prost = ["raftring-member/prost-codec"]
 [dependencies]
 raftring = { $transport, features = ["tokio"] }
 raftring-member = { $member, default-features = false }
-postcard = { version = "1", default-features = false, features = ["use-std"] }
+postcard = { version = "2", features = ["std"] }
 serde = { version = "1", features = ["derive"] }
 tokio = { version = "1", features = ["macros", "rt"] }
 

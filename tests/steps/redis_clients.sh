@@ -12,7 +12,7 @@ step_redis_clients() {
 
 install_redis_clients() {
     local directory=$target/tools/redis-clients
-    need redis-cli redis-tools && need npm npm && install_go && from_pypi redis-clients redis==8.2.0 &&
+    need redis-cli redis-tools && need npm npm && install_go && from_pypi redis-clients redis==8.2.1 &&
         npm install --silent --prefix "$directory" ioredis@6.2 redis@6.4 &&
         go build -C "$redis_clients/go" -o "$directory/go-client"
 }

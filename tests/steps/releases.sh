@@ -4,6 +4,9 @@
 old_upgrades=(before_0_7:: upgrades::members_of_the_release with_0_8::)
 without_old_upgrades=(--skip "${old_upgrades[0]}" --skip "${old_upgrades[1]}" --skip "${old_upgrades[2]}")
 
+# Only the step `upgrades_from_0_9` runs these.
+with_0_9=with_0_9::
+
 # The commit of 0.7.0. The programs of all releases join its workspace, so that they share their dependencies.
 # tests/kit/src/release.rs has the same commits.
 latest_release=576d24ff
@@ -154,4 +157,28 @@ step_build_old_releases() {
 step_old_upgrades() {
     step_build_first_release
     step_build_old_releases && test_upgrades "upgrades from the other releases" "${old_upgrades[@]}"
+}
+
+# 0.9.0 is built with its own lock file, because these tests are about its libraries.
+build_0_9() {
+    local commit=e6379cb5 programs
+    local source=$target/released/$commit
+    programs=$(released_programs)
+    unpack_release $commit || return
+    step "programs of 0.9.0" without_clippy as_released cargo build --manifest-path "$source/Cargo.toml" --locked \
+        --target-dir "$source/target" --package=raftring-{ctl,openraft,openraft-09,redis,service} \
+        --bins --example three_processes --example member_09 || return
+    mkdir -p "$programs"
+    ln -sf "$source/target/debug/raftring-ctl" "$programs/released_ctl_$commit"
+    ln -sf "$source/target/debug/raftring-redis" "$programs/released_redis_$commit"
+    ln -sf "$source/target/debug/raftring-service" "$programs/released_service_$commit"
+    ln -sf "$source/target/debug/examples/three_processes" "$programs/released_openraft_$commit"
+    ln -sf "$source/target/debug/examples/member_09" "$programs/released_openraft_09_$commit"
+}
+
+# The programs that store their data with redb or postcard. `--all` has this step.
+step_upgrades_from_0_9() {
+    build_0_9 && build_long_tests || return
+    step "upgrades from 0.9.0" with_few_threads test_with "${long_binaries[@]}" -- --ignored "$with_0_9"
+    step "upgrades from 0.9.0: the servers" with_few_threads test_unpublished --test redis --test service -- --ignored "$with_0_9"
 }

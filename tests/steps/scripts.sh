@@ -75,7 +75,7 @@ step_scripts() (
     fi
     [ "${#python[@]}" != 0 ] || return 0
     step "the tables of perf" python3 -B -m unittest discover --start-directory perf/tables
-    if from_pypi lints ruff==0.17.5 mypy==2.4.1; then
+    if from_pypi lints ruff==0.17.9 mypy==2.5.0; then
         step "ruff and mypy" lint_python "${python[@]}"
     else
         skip "lints of Python files: ruff and mypy cannot be installed (Debian: apt-get install python3-venv)"

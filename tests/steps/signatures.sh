@@ -25,7 +25,7 @@ describe_release() {
 install_semver_checks() {
     local root=$target/tools/cargo-semver-checks
     PATH=$PATH:$root/bin
-    command -v cargo-semver-checks >/dev/null || cargo install --debug --locked --root "$root" cargo-semver-checks@0.47.0
+    command -v cargo-semver-checks >/dev/null || cargo install --debug --locked --root "$root" cargo-semver-checks@0.52.0
 }
 
 # rustdoc's JSON has no stable format, so both sides are described by the same toolchain.

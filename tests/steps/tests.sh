@@ -34,7 +34,7 @@ unpublished+=("${published[@]/#/--exclude=}" --exclude=raftring-testkit)
 
 # Prints the arguments that leave out the long tests of other steps.
 skips() {
-    printf -- '--skip\n%s\n' "${computing[@]}" "${heavy[@]}" "${old_upgrades[@]}" "${with_new_etcd[@]}"
+    printf -- '--skip\n%s\n' "${computing[@]}" "${heavy[@]}" "${old_upgrades[@]}" "$with_0_9" "${with_new_etcd[@]}"
 }
 mapfile -t without_other_steps < <(skips)
 

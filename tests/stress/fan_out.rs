@@ -14,7 +14,7 @@ use raftring::{
 };
 use raftring_testkit::{PATIENCE, wait_until};
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 const LEADER: u64 = 1_000;
 const FOLLOWERS: usize = 36;

@@ -47,7 +47,7 @@ fn wait_for(processes: &mut [Inputs], is_awaited: impl Fn(Input) -> bool) {
 
 fn come_and_go(id: u64, seed: &str) {
     let ask = |url: Option<&str>| {
-        let question = postcard::to_stdvec(&(id, url)).expect("it serializes");
+        let question = postcard::to_vec(&(id, url)).expect("it serializes");
         assert_eq!(blocking_ask(seed, question.clone(), &GetOptions::within(PATIENCE)), Ok(question.into()));
     };
     let (first, inputs, url) = start(id);

@@ -4,7 +4,7 @@ use std::sync::LazyLock;
 
 use raftring::Bytes;
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::plan::FlowId;
 

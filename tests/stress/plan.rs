@@ -7,7 +7,7 @@ use raftring::{Config, Fault, Priority, Side};
 use raftring_testkit::PATIENCE;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::schedules;
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use raftring::{Fault, Side};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 
 use crate::payload::{SIZE_MAX, SIZE_MIN};

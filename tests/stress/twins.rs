@@ -15,7 +15,7 @@ use raftring::{
 };
 use raftring_testkit::{own_host, wait_until};
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::plan::{PRIORITIES, ms, pick};
 

@@ -57,7 +57,7 @@ impl<E: Serialize, D> Encoder for Postcard<E, D> {
     type Error = Status;
 
     fn encode(&mut self, item: E, into: &mut EncodeBuf<'_>) -> Result<(), Status> {
-        let bytes = postcard::to_stdvec(&item).map_err(status)?;
+        let bytes = postcard::to_vec(&item).map_err(status)?;
         bytes::BufMut::put_slice(into, &bytes);
         Ok(())
     }

@@ -8,7 +8,10 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use raftring_member::{Entry, FrozenView, StateMachine};
 use redb::backends::FileBackend;
-use redb::{Database, Durability, ReadTransaction, ReadableTable, StorageBackend, TableDefinition};
+use redb::{
+    BackendError, Database, Durability, ReadTransaction, ReadableDatabase, ReadableTable, StorageBackend,
+    TableDefinition,
+};
 
 pub(crate) const VALUE_BYTES: usize = 4 << 10;
 const CACHE_BYTES: usize = 64 << 20;
@@ -98,7 +101,7 @@ impl OnRedb {
         change: impl FnOnce(&mut redb::Table<'_, u64, &[u8]>) -> Result<(), Failed>,
     ) -> Result<(), Failed> {
         let mut transaction = self.0.begin_write()?;
-        transaction.set_durability(Durability::None);
+        transaction.set_durability(Durability::None)?;
         change(&mut transaction.open_table(VALUES)?)?;
         transaction.open_table(APPLIED)?.insert((), applied)?;
         Ok(transaction.commit()?)
@@ -126,7 +129,7 @@ impl Store for OnRedb {
         let store = Self(
             Database::builder()
                 .set_cache_size(CACHE_BYTES)
-                .create_with_backend(Counted(FileBackend::new(file)?))?,
+                .create_with_backend(Counted(FileBackend::new(file)))?,
         );
         store.update(0, |_| Ok(()))?;
         Ok(store)
@@ -184,23 +187,23 @@ impl StateMachine for OnRedb {
 struct Counted(FileBackend);
 
 impl StorageBackend for Counted {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         self.0.len()
     }
 
-    fn read(&self, offset: u64, length: usize) -> io::Result<Vec<u8>> {
-        self.0.read(offset, length)
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
+        self.0.read(offset, out)
     }
 
-    fn set_len(&self, length: u64) -> io::Result<()> {
+    fn set_len(&self, length: u64) -> Result<(), BackendError> {
         self.0.set_len(length)
     }
 
-    fn sync_data(&self, eventual: bool) -> io::Result<()> {
-        self.0.sync_data(eventual)
+    fn sync_data(&self) -> Result<(), BackendError> {
+        self.0.sync_data()
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         DATABASE_BYTES.fetch_add(data.len() as u64, Relaxed);
         self.0.write(offset, data)
     }

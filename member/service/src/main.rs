@@ -12,6 +12,7 @@ mod error_samples;
 mod expiry;
 mod http;
 mod logging;
+mod migration;
 mod settings;
 mod store;
 mod tables;
@@ -160,7 +161,7 @@ async fn run(settings: Settings) -> Result<()> {
     let (history_bytes, changes) = (app.settings.history_bytes, app.changes.clone());
     // It runs under the lock of the directory, so a second process never touches the database.
     let open = move |dir: &Path| {
-        Store::open(dir, history_bytes, changes).map_err(|error| {
+        Store::open_or_migrate(dir, history_bytes, changes).map_err(|error| {
             let cure = store::cure_of_open(&*error);
             io::Error::other(format!("the database in {}: {error}; {cure}", dir.display()))
         })

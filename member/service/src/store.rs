@@ -5,19 +5,19 @@ use std::io::{self, BufRead, Write};
 use std::path::Path;
 
 use raftring_member::{Entry, Failure, FrozenView, StateMachine};
-use redb::{CommitError, Database, DatabaseError, Durability, StorageError, TableError};
+use redb::{CommitError, Database, DatabaseError, Durability, ReadableDatabase, StorageError, TableError};
 
-use crate::Result;
 use crate::changes::Changes;
 use crate::command::{self, Answer};
 use crate::tables::{Tables, View};
+use crate::{Result, migration};
 
 /// The database is in the member's data directory, so that both are deleted together.
 pub(crate) const FILE: &str = "kv.redb";
 
-const CACHE_BYTES: usize = 128 << 20;
+pub(crate) const CACHE_BYTES: usize = 128 << 20;
 
-/// The log makes writes durable, so commits need no fsync. But redb frees pages only in a durable commit.
+/// The log makes writes durable, so commits need no fsync. But only a durable commit frees the pages of the one before it.
 const UNSYNCED_WRITES_MAX: usize = 256;
 
 pub(crate) struct Store {
@@ -28,11 +28,21 @@ pub(crate) struct Store {
 }
 
 impl Store {
-    /// Checks the whole database, because redb verifies no checksum when it reads. After a crash this also rewrites it.
+    /// Also opens the database of an earlier release. The caller must hold the lock of the directory.
+    pub(crate) fn open_or_migrate(
+        dir: &Path,
+        history_bytes_max: Option<u64>,
+        changes: Changes,
+    ) -> Result<Self> {
+        match Self::open(dir, history_bytes_max, changes.clone()) {
+            Err(error) if migration::is_needed(&*error) => migration::migrate(&dir.join(FILE))?,
+            result => return result,
+        }
+        Self::open(dir, history_bytes_max, changes)
+    }
+
     pub(crate) fn open(dir: &Path, history_bytes_max: Option<u64>, changes: Changes) -> Result<Self> {
-        let mut database =
-            raftring_redb::open(Database::builder().set_cache_size(CACHE_BYTES), &dir.join(FILE))?;
-        database.check_integrity()?;
+        let database = open_database(&dir.join(FILE))?;
         Tables::update(database.begin_write()?, |tables| tables.count_history())?;
         let history_bytes_max = history_bytes_max.unwrap_or(u64::MAX);
         Ok(Self { database, unsynced_writes: 0, history_bytes_max, changes })
@@ -46,7 +56,7 @@ impl Store {
         let mut transaction = self.database.begin_write()?;
         self.unsynced_writes += writes.len();
         if self.unsynced_writes < UNSYNCED_WRITES_MAX {
-            transaction.set_durability(Durability::None);
+            transaction.set_durability(Durability::None)?;
         } else {
             self.unsynced_writes = 0;
         }
@@ -57,6 +67,14 @@ impl Store {
             Ok(answers)
         })
     }
+}
+
+/// Checks the whole database, because redb verifies no checksum when it reads. After a crash this also rewrites it.
+pub(crate) fn open_database(path: &Path) -> Result<Database, DatabaseError> {
+    raftring_redb::open(
+        Database::builder().set_cache_size(CACHE_BYTES).set_check_integrity_on_open(true),
+        path,
+    )
 }
 
 impl StateMachine for Store {

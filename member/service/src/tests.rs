@@ -296,7 +296,7 @@ fn a_file_that_is_cut_short_is_refused_with_the_cause() {
     let file = fs::File::options().write(true).open(dir.path().join(FILE)).expect("the database");
     file.set_len(file.metadata().expect("its size").len() - 4096).expect("it is writable");
     let error = Store::open(dir.path(), None, Changes::default()).err().expect("it is refused").to_string();
-    assert!(error.contains("is cut short"), "{error}");
+    assert!(error.contains("truncated"), "{error}");
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::thread;
 
 use raftring_member::{Entry, Failure, FrozenView, Member, StateMachine};
 use raftring_testkit::eventually;
-use redb::{Database, Durability, ReadTransaction, ReadableTable, TableDefinition};
+use redb::{Database, Durability, ReadTransaction, ReadableDatabase, ReadableTable, TableDefinition};
 
 use crate::cluster::{Log, Site, metric, together};
 
@@ -32,7 +32,7 @@ impl Counter {
 
     fn update(&self, change: impl FnOnce((u64, u64)) -> (u64, u64)) -> Result<(), Failed> {
         let mut transaction = self.0.begin_write()?;
-        transaction.set_durability(Durability::None);
+        transaction.set_durability(Durability::None)?;
         let mut table = transaction.open_table(ROW)?;
         let row = table.get(())?.map_or((0, 0), |row| row.value());
         table.insert((), change(row))?;

@@ -87,12 +87,12 @@ pub enum Outcome {
 impl Outcome {
     /// The response to an applied write.
     pub fn written(index: u64, response: &impl Serialize) -> Self {
-        postcard::to_stdvec(response).map_or(Self::Unknown, |response| Self::Done(index, response))
+        postcard::to_vec(response).map_or(Self::Unknown, |response| Self::Done(index, response))
     }
 
     /// Decodes a write, or returns the response to a write that cannot be decoded.
     pub fn decode<D: DeserializeOwned>(write: &[u8]) -> Result<D, Self> {
-        postcard::from_bytes(write).map_err(|error| Self::Unsupported(error.to_string()))
+        postcard::from_bytes(write).map_err(|error| Self::Unsupported(format!("{error:?}")))
     }
 }
 
@@ -180,7 +180,7 @@ impl Network {
     ) -> Result<Written<R>, ForwardError> {
         let deadline = Instant::now() + time.min(TIMEOUT_MAX);
         let write =
-            postcard::to_stdvec(&write).map_err(|error| ForwardError::Unsupported(error.to_string()))?;
+            postcard::to_vec(&write).map_err(|error| ForwardError::Unsupported(format!("{error:?}")))?;
         let request = Forwarded::Write(write.into());
         let (index, data) = self.forward::<V>(replica, request, deadline).await?;
         Ok(Written { index, data: postcard::from_bytes(&data).map_err(|_| ForwardError::OutcomeUnknown)? })

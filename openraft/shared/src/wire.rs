@@ -10,9 +10,11 @@
 //! The data of an append is its entries, one after another. The data of a snapshot part is bytes of the
 //! snapshot, and the data of a forwarded write is the write.
 
+use std::convert::Infallible;
 use std::fmt;
 
 use bytes::Bytes;
+use postcard::{DeserializerError, SerializerError, UnexpectedEnd};
 use raftring::GroupId;
 use serde::{Deserialize, Serialize};
 
@@ -115,7 +117,7 @@ pub(crate) struct AppendPart<V: Version> {
 #[derive(Debug)]
 pub enum Unsendable {
     /// The value's type cannot be encoded.
-    Encoding(postcard::Error),
+    Encoding(SerializerError<Infallible, Infallible>),
     /// An entry of this size does not fit into a frame.
     TooLarge(usize),
 }
@@ -125,7 +127,7 @@ pub enum Unsendable {
 pub(crate) enum Invalid {
     Version(u8),
     Kind(u8),
-    Encoding(postcard::Error),
+    Encoding(DeserializerError<UnexpectedEnd, Infallible>),
     /// The indexes of the entries are not contiguous.
     Gap,
     /// An index that no log reaches.
@@ -162,8 +164,9 @@ fn encode(kind: u8, value: &impl Serialize) -> Result<Vec<u8>, Unsendable> {
     push(vec![MARK | VERSION, kind], value)
 }
 
-fn push(bytes: Vec<u8>, value: &impl Serialize) -> Result<Vec<u8>, Unsendable> {
-    postcard::to_extend(value, bytes).map_err(Unsendable::Encoding)
+fn push(mut bytes: Vec<u8>, value: &impl Serialize) -> Result<Vec<u8>, Unsendable> {
+    postcard::to_extend(value, &mut bytes).map_err(Unsendable::Encoding)?;
+    Ok(bytes)
 }
 
 /// Encodes a vote request: the candidate's vote, the id of its last entry, and whether a leadership transfer
@@ -326,7 +329,7 @@ pub(crate) fn decode_response<'a, T: Deserialize<'a>>(response: &'a [u8]) -> Res
 impl fmt::Display for Unsendable {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Encoding(error) => write!(f, "a type of the application cannot be encoded: {error}"),
+            Self::Encoding(error) => write!(f, "a type of the application cannot be encoded: {error:?}"),
             Self::TooLarge(bytes) => {
                 write!(
                     f,
@@ -344,7 +347,7 @@ impl fmt::Display for Invalid {
             Self::Kind(kind) => write!(f, "{kind} is not a known kind"),
             Self::Encoding(error) => write!(
                 f,
-                "a value cannot be decoded ({error}): all members need the same types, and types that postcard can \
+                "a value cannot be decoded ({error:?}): all members need the same types, and types that postcard can \
                  read, without `untagged`, `flatten` or `serde_json::Value`"
             ),
             Self::Gap => f.write_str("entries are missing"),

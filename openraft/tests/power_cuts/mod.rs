@@ -7,7 +7,7 @@ use std::io;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use super::redb::StorageBackend;
+use super::redb::{BackendError, StorageBackend};
 
 /// The unit that a disk writes completely or not at all.
 const SECTOR_BYTES: usize = 512;
@@ -103,37 +103,37 @@ impl SimulatedFile {
 }
 
 impl StorageBackend for SimulatedFile {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         Ok(self.lock().bytes.len() as u64)
     }
 
-    fn read(&self, offset: u64, len: usize) -> io::Result<Vec<u8>> {
-        let read = self.lock().bytes.get(offset as usize..offset as usize + len).map(<[u8]>::to_vec);
-        read.ok_or_else(|| io::ErrorKind::UnexpectedEof.into())
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
+        let contents = self.lock();
+        let read = contents.bytes.get(offset as usize..offset as usize + out.len());
+        out.copy_from_slice(read.ok_or_else(|| io::Error::from(io::ErrorKind::UnexpectedEof))?);
+        Ok(())
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         let mut contents = self.lock();
         resize(&mut contents.bytes, len as usize);
         contents.journal.push(Operation::SetLen(len as usize));
         Ok(())
     }
 
-    fn sync_data(&self, eventual: bool) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         let flush_time = self.lock().flush_time;
         std::thread::sleep(flush_time);
         let Contents { journal, fails_next_flush, .. } = &mut *self.lock();
         if std::mem::take(fails_next_flush) {
             while journal.pop_if(|done| matches!(done, Operation::Write(..))).is_some() {}
-            return Err(io::Error::other("the flush has failed"));
+            return Err(io::Error::other("the flush has failed").into());
         }
-        if !eventual {
-            journal.push(Operation::Flush);
-        }
+        journal.push(Operation::Flush);
         Ok(())
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         let mut contents = self.lock();
         contents.bytes[offset as usize..][..data.len()].copy_from_slice(data);
         contents.journal.push(Operation::Write(offset as usize, data.to_vec()));

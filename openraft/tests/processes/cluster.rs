@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use raftring_testkit::{PATIENCE, ProcessCluster, example, own_host, wait_for};
+use raftring_testkit::{PATIENCE, ProcessCluster, example, own_host, release, wait_for};
 
 /// The arguments of a member, one in each line.
 pub(crate) const ARGUMENTS: &str = "RAFTRING_TEST_MEMBER";
@@ -23,6 +23,8 @@ pub(crate) enum Version {
     V09,
     V010,
     V010WithPreVotes,
+    /// The program of raftring 0.9.0 with this name.
+    Released(&'static str),
 }
 
 /// Sends requests to the members on one host.
@@ -95,6 +97,8 @@ impl Cluster {
         command.args(["-c", r#"trap '' XFSZ; exec "$@" 2> >(cat >&2)"#, "bash"]).stdout(Stdio::null());
         if version == Version::V09 {
             command.arg(example("member_09")).args(arguments);
+        } else if let Version::Released(name) = version {
+            command.arg(release::program(name, release::V0_9).expect("it is built")).args(arguments);
         } else {
             command.arg(std::env::current_exe().expect("this program"));
             command.args(["--exact", "member", "--nocapture"]).env(ARGUMENTS, arguments.join("\n"));

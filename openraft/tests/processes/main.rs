@@ -7,6 +7,7 @@ mod map;
 #[path = "../../examples/server/mod.rs"]
 mod server;
 mod upgrade;
+mod with_0_9;
 
 use std::process::Command;
 

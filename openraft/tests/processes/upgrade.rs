@@ -25,7 +25,7 @@ impl Random {
 }
 
 /// Starts a member, and waits until it has caught up.
-fn start(cluster: &mut Cluster, load: &Load, id: usize, version: Version) {
+pub(crate) fn start(cluster: &mut Cluster, load: &Load, id: usize, version: Version) {
     cluster.start(id, version);
     load.wait_for_writes();
     let applied = |id| cluster.client.status(id, "applied");
@@ -36,7 +36,7 @@ fn start(cluster: &mut Cluster, load: &Load, id: usize, version: Version) {
 }
 
 /// Replaces the logs of all members that run by snapshots. Returns how many entries these have at least.
-fn compact(cluster: &Cluster, load: &Load) -> usize {
+pub(crate) fn compact(cluster: &Cluster, load: &Load) -> usize {
     load.wait_for_writes();
     let client = &cluster.client;
     let end = wait_for("a status", || client.status(cluster.leader(), "applied"));

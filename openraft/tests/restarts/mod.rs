@@ -2,6 +2,8 @@
 
 mod ext4;
 
+use std::assert_matches;
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::process::Command;
 
@@ -40,13 +42,15 @@ fn cut(file: &SimulatedFile) -> SimulatedFile {
 fn durable(bytes: &[u8]) -> (SimulatedFile, usize) {
     let file = SimulatedFile::default();
     file.set_len(bytes.len() as u64).expect("it is in memory");
-    file.write(0, bytes).and_then(|()| file.sync_data(false)).expect("it is in memory");
+    file.write(0, bytes).and_then(|()| file.sync_data()).expect("it is in memory");
     let operations = file.operations();
     (file, operations)
 }
 
 fn bytes(file: &SimulatedFile) -> Vec<u8> {
-    file.len().and_then(|len| file.read(0, len as usize)).expect("it is in memory")
+    let mut bytes = vec![0; file.len().expect("it is in memory") as usize];
+    file.read(0, &mut bytes).expect("it is in memory");
+    bytes
 }
 
 #[tokio::test]
@@ -112,14 +116,37 @@ fn a_corrupt_slot_that_no_power_cut_explains_is_reported() {
     assert!(matches!(Disk::with_backend(durable(&bytes).0), Err(DiskError::Invalid(_))));
 }
 
+#[tokio::test]
+async fn a_file_that_is_cut_short_after_a_crash_is_reported_as_invalid() {
+    let file = SimulatedFile::default();
+    let mut disk = open(&file);
+    assert!(append(&mut disk, 0..16).await);
+    let crashed = bytes(&file);
+    assert_matches!(Disk::with_backend(durable(&crashed[..128 << 10]).0), Err(DiskError::Invalid(_)));
+}
+
 /// The example `member_09` of the first release with `Disk` wrote this file, and was killed. Its snapshot has five keys, and
 /// its log five more. Change the files in `released/` only by adding.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_file_of_a_release_opens_whole() {
-    let released = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released/1.redb.gz");
-    let unpacked = Command::new("gzip").args(["-dc", released]).output().expect("gzip is installed");
+    let written = (0..10).map(|n| (format!("key{n}"), format!("value{n}")));
+    check_released("1.redb", [4, 11], written.collect()).await;
+}
+
+/// The example `three_processes` of 0.9.0 wrote this file with redb 2.6 and postcard 1, and was killed. Its snapshot has 150 keys,
+/// and its log 150 more.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_file_of_0_9_0_opens_whole() {
+    let value = |n: usize| format!("ü{n}").repeat(if n % 100 == 1 { 5000 } else { n % 20 });
+    let written = (0..300).map(|n| (format!("key{n}"), value(n)));
+    check_released("0.9.0.redb", [140, 301], written.collect()).await;
+}
+
+async fn check_released(name: &str, [purged, last]: [u64; 2], written: BTreeMap<String, String>) {
+    let released = format!("{}/tests/released/{name}.gz", env!("CARGO_MANIFEST_DIR"));
+    let unpacked = Command::new("gzip").args(["-dc", &released]).output().expect("gzip is installed");
     assert!(unpacked.status.success());
-    let path = std::env::temp_dir().join(format!("raftring-released-{}.redb", std::process::id()));
+    let path = std::env::temp_dir().join(format!("raftring-released-{}-{name}", std::process::id()));
     std::fs::write(&path, unpacked.stdout).expect("a file");
     let mut disk = Disk::open(&path).expect("it can be opened");
     std::fs::remove_file(path).expect("it is ours");
@@ -127,14 +154,13 @@ async fn the_file_of_a_release_opens_whole() {
     let log = RaftLogStorage::<Types>::get_log_state(&mut disk).await.expect("it can be read");
     assert_eq!(
         [log.last_purged_log_id, log.last_log_id].map(|id| id.map(|id| id.index)),
-        [Some(4), Some(11)]
+        [Some(purged), Some(last)]
     );
     let vote = RaftLogReader::<Types>::read_vote(&mut disk).await.expect("it can be read");
     assert_eq!(vote, Some(openraft::Vote::new_committed(1, 1)));
     let cores = Cores::start(&CoresConfig::unpinned(1)).expect("a core");
     let member = Member::open(1, &cores, disk).await;
-    member.has_applied(11).await;
-    let written = (0..10).map(|n| (format!("key{n}"), format!("value{n}")));
-    assert_eq!(member.map.read(|map| map.0.clone()), written.collect());
+    member.has_applied(last).await;
+    assert_eq!(member.map.read(|map| map.0.clone()), written);
     member.stop().await;
 }

@@ -32,7 +32,7 @@ pub struct Circle {
 }
 
 /// Round trips that start now; their messages are borrowed while this value lives.
-pub type Begun<'a> = SmallVec<[MutexGuard<'a, Circle>; 1]>;
+pub type Begun<'a> = SmallVec<MutexGuard<'a, Circle>, 1>;
 
 /// The messages of round trips that start now.
 pub fn messages<'a>(begun: &'a Begun<'_>) -> impl Iterator<Item = &'a Message> {

@@ -65,7 +65,7 @@ impl SendCall<'_> {
     #[inline(never)]
     fn send_runs<I: Item>(&mut self, first: I, second: I, mut rest: impl Iterator<Item = I>) {
         let first_peer = first.borrow().to();
-        let mut run: SmallVec<[I; RUN_MESSAGES_MAX]> = SmallVec::new();
+        let mut run: SmallVec<I, RUN_MESSAGES_MAX> = SmallVec::new();
         run.push(first);
         let mut next = Some(second);
         while let Some(message) = next {

@@ -80,7 +80,7 @@ pub(super) fn for_each_run<R: Borrow<Message>>(
             expected = if found + 1 < grouping.chains.len() { found + 1 } else { 0 };
         }
 
-        let mut run = SmallVec::<[R; RUN_MAX]>::new();
+        let mut run = SmallVec::<R, RUN_MAX>::new();
         for chain in grouping.chains.drain(..) {
             let mut position = chain.first;
             // The last link points to itself.
@@ -105,7 +105,7 @@ pub(super) fn for_each_run<R: Borrow<Message>>(
 #[cfg(test)]
 mod tests {
     use rand::rngs::SmallRng;
-    use rand::{Rng as _, SeedableRng as _};
+    use rand::{RngExt as _, SeedableRng as _};
 
     use super::*;
 

@@ -49,7 +49,7 @@ pub(crate) struct Opener {
     plain: Range<usize>,
     sealed: Range<usize>,
     /// The beginning of a handshake message whose end has not arrived.
-    message: SmallVec<[u8; MESSAGE_HEADER_BYTES + 1]>,
+    message: SmallVec<u8, { MESSAGE_HEADER_BYTES + 1 }>,
     /// The remaining bytes of a session ticket.
     ticket_bytes: usize,
     without_data: u8,

@@ -61,7 +61,7 @@ impl Sealer {
 
     /// Like [`Sealer::seal`], for the first `bytes` of the chain.
     pub(crate) fn seal_front(&mut self, plain: &Chain, bytes: usize, sealed: &mut Chain) -> io::Result<()> {
-        let mut slices = SmallVec::<[&[u8]; INLINE_SLICES]>::new();
+        let mut slices = SmallVec::<&[u8], INLINE_SLICES>::new();
         let mut collected = 0;
         for slice in plain.slices().flat_map(|slice| slice.chunks(SLICE_BYTES_MAX)) {
             slices.push(slice);

@@ -1,5 +1,5 @@
 use rand::rngs::SmallRng;
-use rand::{Rng, RngCore, SeedableRng};
+use rand::{Rng, RngExt, SeedableRng};
 use zstd_safe::CParameter;
 
 use super::*;

@@ -59,7 +59,7 @@ impl SocketView<'_> {
 
     #[inline(never)]
     fn send_vectored(self, chain: &Chain) -> io::Result<usize> {
-        let slices: SmallVec<[IoSlice<'_>; 8]> = chain.slices().take(SLICES_MAX).map(IoSlice::new).collect();
+        let slices: SmallVec<IoSlice<'_>, 8> = chain.slices().take(SLICES_MAX).map(IoSlice::new).collect();
         Ok(rustix::net::sendmsg(self.descriptor, &slices, &mut SendAncillaryBuffer::default(), SEND_FLAGS)?)
     }
 

@@ -1,7 +1,7 @@
 //! Real builds of releases, which `tests/steps/releases.sh` makes.
 //!
 //! CI builds only 0.7.0. A test that needs an earlier release belongs in a module named `before_0_7`, and one that
-//! needs 0.8.0 in a module named `with_0_8`.
+//! needs 0.8.0 or 0.9.0 in a module named `with_0_8` or `with_0_9`.
 
 use std::env;
 use std::path::PathBuf;
@@ -23,14 +23,20 @@ pub const V0_6: &str = "4b5b3497";
 pub const V0_7: &str = "576d24ff";
 /// The commit of 0.8.0.
 pub const V0_8: &str = "9aaea501";
+/// The commit of 0.9.0.
+pub const V0_9: &str = "e6379cb5";
 
-/// Returns a program of a release: `echo`, `engine`, `inputs`, `member` or `redis`. If it is not built, the test is reported as skipped.
+/// Returns a program of a release, such as `echo`, `member` or `redis`. If it is not built, the test is reported as skipped.
 #[track_caller]
 pub fn program(name: &str, commit: &str) -> Option<PathBuf> {
     let programs = env::var_os("RAFTRING_RELEASED_PROGRAMS").map(PathBuf::from);
     let path = programs.map(|it| it.join(format!("released_{name}_{commit}"))).filter(|path| path.exists());
     if path.is_none() {
-        let step = if commit == V0_7 { "upgrades" } else { "old_upgrades" };
+        let step = match commit {
+            V0_7 => "upgrades",
+            V0_9 => "upgrades_from_0_9",
+            _ => "old_upgrades",
+        };
         skip(Need::Release, format!("no program of {commit}; `tests/run.sh {step}` builds it"));
     }
     path

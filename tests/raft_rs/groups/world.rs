@@ -11,7 +11,7 @@ use raftring::raft_rs::{Inbox, Members};
 use raftring::raftpb::{self, MessageType};
 use raftring::{GroupId, MemberId, Origin, Raft, SnapshotStatus, Via};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::replica::{
     AWAKE_MAX, BEAT, ELECTION, HEARTBEAT, History, Host, LEADERLESS_MAX, Log, Replica, Task, home, is_note,

@@ -9,7 +9,7 @@ use prost::Message as _;
 use raftring::Event;
 use raftring::raftpb::{Message, MessageType};
 use raftring_testkit::{PATIENCE, wait_until};
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 use socket2::SockRef;
 
 use super::server::Attacked;

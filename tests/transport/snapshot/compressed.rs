@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use raftring::{Compression, CoresConfig, StreamKind};
 use raftring_testkit::PATIENCE;
 use rand::rngs::SmallRng;
-use rand::{RngCore, SeedableRng};
+use rand::{Rng, SeedableRng};
 
 use super::fixtures::{Bits, Two};
 use crate::common::compressed_bytes;

@@ -113,7 +113,7 @@ fn an_interrupted_snapshot_resumes_where_it_stopped() {
 #[cfg(feature = "zstd")]
 #[test]
 fn a_compressed_snapshot_resumes_with_a_new_history() {
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     let two = super::compressed::linked(&raftring::Compression::All, u64::MAX);
     let proxy = Proxy::start(&two.two);

@@ -94,7 +94,7 @@ impl Network {
 fn push_frame(out: &mut Vec<u8>, number: u64, kind: u8, value: &impl Serialize) {
     let start = out.len();
     out.extend_from_slice(&[0; HEAD]);
-    *out = postcard::to_extend(value, std::mem::take(out)).expect("it can be encoded");
+    postcard::to_extend(value, out).expect("it can be encoded");
     let size = (out.len() - start - HEAD) as u32;
     out[start..start + 4].copy_from_slice(&size.to_le_bytes());
     out[start + 4..start + 12].copy_from_slice(&number.to_le_bytes());

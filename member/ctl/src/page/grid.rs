@@ -1,6 +1,6 @@
 //! Draws a row for each member and a column for each shard. The colour of a cell is its replica's role, and its strength the load.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::activity::{Activity, Rates, ShardActivity};
 use crate::findings::Findings;
@@ -37,7 +37,7 @@ struct Grid<'a> {
     most_calls: f64,
 }
 
-pub(super) fn draw(survey: &Survey, activity: &Activity) -> Markup {
+pub(super) fn draw(survey: &Survey, activity: &Activity) -> Html {
     let rates = activity.members.values().flat_map(|member| member.replicas.values().copied());
     let width = (BAND_WIDTH / activity.shards.len().clamp(1, BAND_SHARDS)).min(CELL_MAX);
     let findings = Findings::of(survey);
@@ -60,7 +60,7 @@ pub(super) fn draw(survey: &Survey, activity: &Activity) -> Markup {
 }
 
 impl Grid<'_> {
-    fn band(&self, shards: &[ShardActivity]) -> Markup {
+    fn band(&self, shards: &[ShardActivity]) -> Html {
         let left = |column: usize| LABEL_WIDTH + column * self.width;
         let top = |row: usize| HEAD_HEIGHT + row * self.height;
         let numbered =
@@ -79,7 +79,7 @@ impl Grid<'_> {
         }
     }
 
-    fn cell(&self, url: &str, shard: &ShardActivity, x: usize, y: usize) -> Markup {
+    fn cell(&self, url: &str, shard: &ShardActivity, x: usize, y: usize) -> Html {
         let role = self.role(url, shard);
         let rates = self.activity.members.get(url).and_then(|member| member.replicas.get(&shard.shard));
         let calls = rates.map_or(0.0, |rates| rates.calls_per_second());

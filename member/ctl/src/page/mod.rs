@@ -11,7 +11,7 @@ use std::io::Write as _;
 use std::path::Path;
 use std::time::UNIX_EPOCH;
 
-use maud::{DOCTYPE, Markup, PreEscaped, html};
+use maud::{DOCTYPE, Html, html};
 use raftring_member::status_report::{Report, ToldEvent};
 use serde_json::json;
 
@@ -58,7 +58,7 @@ pub(crate) fn save(client: &Client, out: &Output, file: &Path) -> Result<(), Pro
         metrics: survey.ask_each(|address, _| fetch_metrics(client, address)),
         survey,
     };
-    // Markup is escaped already, but a browser would obey a mark that changes the direction of text.
+    // Html is escaped already, but a browser would obey a mark that changes the direction of text.
     let lines = Vec::from_iter(page(&facts).into_string().split('\n').map(escape));
     write(file, &lines.join("\n")).map_err(|error| Exit::Failed.because(error).at(file.display()))?;
     let problems = facts.assessment.problems.len();
@@ -104,7 +104,7 @@ fn fetch_metrics(client: &Client, address: &str) -> Result<String, Problem> {
     Ok(Vec::from_iter(String::from_utf8_lossy(&reply.body).lines().filter(is_kept)).join("\n"))
 }
 
-fn page(facts: &Facts) -> Markup {
+fn page(facts: &Facts) -> Html {
     let Facts { survey, assessment, activity, .. } = facts;
     html! {
         (DOCTYPE)
@@ -114,7 +114,7 @@ fn page(facts: &Facts) -> Markup {
                 meta http-equiv="Content-Security-Policy" content=(POLICY);
                 meta name="viewport" content="width=device-width, initial-scale=1";
                 title { "Cluster " (survey.view.name) }
-                style { (PreEscaped(include_str!("style.css"))) }
+                style { (Html::from_already_escaped(include_str!("style.css").to_owned())) }
             }
             body {
                 h1 { "Cluster " (survey.view.name) }
@@ -139,7 +139,7 @@ fn page(facts: &Facts) -> Markup {
     }
 }
 
-fn health(survey: &Survey, Assessment { verdict, summary, problems, notes }: &Assessment) -> Markup {
+fn health(survey: &Survey, Assessment { verdict, summary, problems, notes }: &Assessment) -> Html {
     let rows = status::rows(survey);
     let findings = Findings::of(survey);
     let class_of = |at: usize| match rows[at].url {
@@ -157,7 +157,7 @@ fn health(survey: &Survey, Assessment { verdict, summary, problems, notes }: &As
     }
 }
 
-fn all_shards(survey: &Survey, activity: &Activity) -> Markup {
+fn all_shards(survey: &Survey, activity: &Activity) -> Html {
     let mut busiest = Vec::from_iter(&activity.shards);
     busiest.sort_by(|one, other| shards::compare(Column::Calls, one, other));
     html! {
@@ -169,7 +169,7 @@ fn all_shards(survey: &Survey, activity: &Activity) -> Markup {
     }
 }
 
-fn moves(survey: &Survey, activity: &Activity) -> Markup {
+fn moves(survey: &Survey, activity: &Activity) -> Html {
     let spread = survey.view.spread();
     let cells = |shard: &ShardActivity| {
         Some([shard.shard.to_string(), shards::describe_move(shard.moving.as_ref()?)])
@@ -185,7 +185,7 @@ fn moves(survey: &Survey, activity: &Activity) -> Markup {
     }
 }
 
-fn history(facts: &Facts) -> Markup {
+fn history(facts: &Facts) -> Html {
     let cells = |event: &ToldEvent| [second(event.time_ms), event.kind.clone(), event.text.clone()];
     html! {
         section #history {
@@ -202,7 +202,7 @@ fn history(facts: &Facts) -> Markup {
     }
 }
 
-fn member(url: &String, facts: &Facts) -> Markup {
+fn member(url: &String, facts: &Facts) -> Html {
     let settings = facts.activity.members.get(url).map(|member| &member.detail.settings);
     html! {
         @match facts.survey.find(url) {
@@ -231,11 +231,11 @@ fn version(report: &Report) -> String {
     parts.join(", ")
 }
 
-fn list(class: &str, lines: &[String]) -> Markup {
+fn list(class: &str, lines: &[String]) -> Html {
     html! { @if !lines.is_empty() { ul class=(class) { @for line in lines { li { (line) } } } } }
 }
 
-fn table<const N: usize>(headings: [&str; N], rows: impl Iterator<Item = [String; N]>) -> Markup {
+fn table<const N: usize>(headings: [&str; N], rows: impl Iterator<Item = [String; N]>) -> Html {
     let rows = Vec::from_iter(rows);
     let (shown, more) = rows.split_at(if rows.len() > 2 * SHOWN_ROWS { SHOWN_ROWS } else { rows.len() });
     html! {
@@ -246,7 +246,7 @@ fn table<const N: usize>(headings: [&str; N], rows: impl Iterator<Item = [String
     }
 }
 
-fn whole_table<const N: usize>(headings: [&str; N], rows: &[[String; N]]) -> Markup {
+fn whole_table<const N: usize>(headings: [&str; N], rows: &[[String; N]]) -> Html {
     coloured_table(headings, rows, |_| None)
 }
 
@@ -255,7 +255,7 @@ fn coloured_table<const N: usize>(
     headings: [&str; N],
     rows: &[[String; N]],
     class_of: impl Fn(usize) -> Option<&'static str>,
-) -> Markup {
+) -> Html {
     let columns = Vec::from_iter((0..N).filter(|column| rows.iter().any(|row| !row[*column].is_empty())));
     html! {
         @if !rows.is_empty() {

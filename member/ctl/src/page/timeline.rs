@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use raftring_member::status_report::ToldEvent;
 
 use crate::output::second;
@@ -30,7 +30,7 @@ const PLACES: u64 = 220;
 const NAMED_EVENTS_MAX: usize = 5;
 
 /// `events` are in the order of their times.
-pub(super) fn draw(events: &[ToldEvent], now_ms: u64) -> Markup {
+pub(super) fn draw(events: &[ToldEvent], now_ms: u64) -> Html {
     let (Some(first), Some(last)) = (events.first(), events.last()) else {
         return html! { p.faint { "The history is empty." } };
     };
@@ -58,7 +58,7 @@ pub(super) fn draw(events: &[ToldEvent], now_ms: u64) -> Markup {
     }
 }
 
-fn mark(lane: usize, place: u64, events: &[&ToldEvent]) -> Markup {
+fn mark(lane: usize, place: u64, events: &[&ToldEvent]) -> Html {
     let is_bad = events.iter().any(|event| BAD_KINDS.contains(&&*event.kind));
     let class = if is_bad { "down" } else { "leader" };
     let x = LABEL_WIDTH + place * MARK_WIDTH;

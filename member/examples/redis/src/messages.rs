@@ -85,7 +85,7 @@ pub(crate) fn integer(text: &[u8]) -> Option<i64> {
 }
 
 pub(crate) fn encode(message: &impl Serialize) -> Vec<u8> {
-    postcard::to_stdvec(message).expect("every message can be encoded")
+    postcard::to_vec(message).expect("every message can be encoded")
 }
 
 pub(crate) fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> T {

@@ -3,6 +3,7 @@
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, TcpStream};
 use std::ops::{Deref, DerefMut};
+use std::path::PathBuf;
 use std::process::Command;
 
 use raftring_testkit::{PATIENCE, ProcessCluster, TOKEN, own_host, wait_for};
@@ -104,7 +105,9 @@ pub(crate) struct Cluster {
     local: ProcessCluster,
     pub(crate) host: Host,
     pub(crate) scheme: &'static str,
-    /// Variables for the members that start from now on.
+    /// The program of the members that start from now on.
+    pub(crate) program: PathBuf,
+    /// Their variables.
     pub(crate) environment: Vec<(&'static str, String)>,
     /// Shell commands that set their limits, such as `ulimit -n 1024`.
     pub(crate) limits: &'static str,
@@ -117,7 +120,14 @@ impl Cluster {
 
     pub(crate) fn at(host: Ipv4Addr) -> Self {
         let environment = vec![("KV_ADMIN_TOKEN", TOKEN.to_owned())];
-        Self { local: ProcessCluster::new(host), host: Host(host), scheme: "http", environment, limits: ":" }
+        Self {
+            local: ProcessCluster::new(host),
+            host: Host(host),
+            scheme: "http",
+            program: PROGRAM.into(),
+            environment,
+            limits: ":",
+        }
     }
 
     /// Member 0 lists no other.
@@ -138,7 +148,7 @@ impl Cluster {
 
     pub(crate) fn command(&self, at: usize) -> Command {
         let mut command = Command::new("/bin/sh");
-        command.args(["-ec", &format!(r#"{}; exec "$0" "$@""#, self.limits), PROGRAM]);
+        command.args(["-ec", &format!(r#"{}; exec "$0" "$@""#, self.limits)]).arg(&self.program);
         (command.env_clear().stderr(self.open_log(at)))
             .env("KV_CLUSTER", "kv")
             .env("KV_DIR", self.directory(at))

@@ -5,5 +5,7 @@ mod crashes;
 mod interface;
 mod limits;
 mod load;
+mod migration;
 mod operations;
 mod released;
+mod with_0_9;

@@ -6,7 +6,6 @@ use std::{fs, thread};
 
 use raftring_testkit::{Process, wait_for};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
-use rustix::fs::{FlockOperation, flock};
 use rustix::process::Signal;
 use serde_json::json;
 
@@ -37,7 +36,11 @@ fn a_killed_leader_loses_no_write_and_a_watch_misses_none() {
 
 #[test]
 fn a_rolling_restart_fails_no_write() {
-    let mut cluster = Cluster::new().started();
+    restart_each_under_load(&mut Cluster::new().started());
+}
+
+/// No write may fail, and each member must have all of them.
+pub(crate) fn restart_each_under_load(cluster: &mut Cluster) {
     let (load, leader) = (Load::start(&cluster.host), cluster.leader(0));
     for at in (leader..leader + 3).map(|at| at % 3) {
         load.go_on();
@@ -92,7 +95,7 @@ fn the_database_is_not_touched_while_the_directory_is_locked() {
     let mut cluster = Cluster::of_one();
     let directory = fs::create_dir(cluster.directory(0)).and_then(|()| fs::File::open(cluster.directory(0)));
     let directory = directory.expect("a directory");
-    flock(&directory, FlockOperation::LockExclusive).expect("a lock");
+    directory.lock().expect("a lock");
     cluster.spawn(0);
     assert!(!cluster.wait(0).success());
     assert!(cluster.log(0).contains("the directory is in use"), "{}", cluster.log(0));

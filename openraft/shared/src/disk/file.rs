@@ -20,7 +20,7 @@ pub(super) fn with_backend(backend: impl StorageBackend) -> Result<Database, Dis
 
 fn builder() -> Builder {
     let mut builder = Database::builder();
-    builder.set_cache_size(CACHE_BYTES_MAX).create_with_file_format_v3(true);
+    builder.set_cache_size(CACHE_BYTES_MAX);
     builder
 }
 

@@ -1,12 +1,11 @@
 //! The file of a member: its log, its vote and its last snapshot, in a database of the crate `redb`. All versions of openraft
 //! write the same bytes.
 
-#![expect(clippy::result_large_err, reason = "the errors of redb are large, and rare")]
-
 mod file;
 mod machine;
 
-use std::ops::RangeBounds;
+use std::io::ErrorKind::{InvalidData, UnexpectedEof};
+use std::ops::{RangeBounds, RangeInclusive};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +13,7 @@ use std::{fmt, io};
 
 pub use machine::{Applied, Machine, Snapshot};
 pub use redb;
-use redb::{Database, ReadableTable, StorageBackend, Table, TableDefinition, WriteTransaction};
+use redb::{Database, ReadableDatabase, ReadableTable, StorageBackend, TableDefinition, WriteTransaction};
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::sync::watch;
 
@@ -79,10 +78,12 @@ impl From<DiskError> for io::Error {
 fn failed(error: impl Into<redb::Error>) -> DiskError {
     match error.into() {
         redb::Error::DatabaseAlreadyOpen => DiskError::InUse,
-        redb::Error::Io(error) if error.kind() == io::ErrorKind::InvalidData => {
+        // The file is another program's, or it is cut short.
+        redb::Error::Io(error) if matches!(error.kind(), InvalidData | UnexpectedEof) => {
             DiskError::Invalid(error.to_string())
         }
         redb::Error::Io(error) => DiskError::Io(error),
+        redb::Error::Backend(error) => DiskError::Io(io::Error::other(error)),
         redb::Error::PreviousIo => DiskError::Io(io::Error::other("an earlier write has failed")),
         redb::Error::ValueTooLarge(bytes) => DiskError::TooLarge(bytes),
         error => DiskError::Invalid(error.to_string()),
@@ -90,12 +91,12 @@ fn failed(error: impl Into<redb::Error>) -> DiskError {
 }
 
 fn encode(value: &impl Serialize) -> Result<Vec<u8>, DiskError> {
-    postcard::to_stdvec(value).map_err(|error| DiskError::Encoding(error.to_string()))
+    postcard::to_vec(value).map_err(|error| DiskError::Encoding(format!("{error:?}")))
 }
 
 /// Reads the value at the beginning of these bytes.
 fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DiskError> {
-    postcard::from_bytes(bytes).map_err(|error| DiskError::Encoding(error.to_string()))
+    postcard::from_bytes(bytes).map_err(|error| DiskError::Encoding(format!("{error:?}")))
 }
 
 /// Runs blocking work outside the async runtime's threads.
@@ -216,7 +217,8 @@ impl Store {
     /// Reads the entries with these indexes, as far as the log has them.
     pub fn entries<E: DeserializeOwned>(&self, range: impl RangeBounds<u64>) -> Result<Vec<E>, DiskError> {
         let table = self.database.begin_read().map_err(failed)?.open_table(LOG).map_err(failed)?;
-        table.range(range).map_err(failed)?.map(|row| decode(row.map_err(failed)?.1.value())).collect()
+        let rows = table.range((range.start_bound(), range.end_bound())).map_err(failed)?;
+        rows.map(|row| decode(row.map_err(failed)?.1.value())).collect()
     }
 
     /// Reads the last entry.
@@ -236,7 +238,7 @@ impl Store {
 
     /// Removes the entries from this index on.
     pub async fn truncate(&self, first: u64) -> Result<(), DiskError> {
-        self.write(move |change| remove(&mut change.open_table(LOG)?, first, u64::MAX)).await
+        self.write(move |change| remove(change, first..=u64::MAX)).await
     }
 
     /// Removes the entries up to and including the entry with this index and id.
@@ -248,7 +250,7 @@ impl Store {
     pub async fn persist_purge(&self, Purge { last, id }: Purge) -> Result<(), DiskError> {
         self.write(move |change| {
             put(change, PURGED, &id)?;
-            remove(&mut change.open_table(LOG)?, 0, last)
+            remove(change, 0..=last)
         })
         .await
     }
@@ -284,12 +286,6 @@ fn put(change: &WriteTransaction, name: &str, value: &[u8]) -> Result<(), redb::
     Ok(change.open_table(STATE)?.insert(name, value).map(drop)?)
 }
 
-/// Removes entries one by one, because redb's `retain_in` copies pages for each and frees them only at the end.
-fn remove(log: &mut Table<'_, u64, &[u8]>, first: u64, last: u64) -> Result<(), redb::Error> {
-    let lowest = log.first()?.map(|(index, _)| index.value());
-    let highest = log.last()?.map(|(index, _)| index.value());
-    if let (Some(lowest), Some(highest)) = (lowest, highest) {
-        (first.max(lowest)..=last.min(highest)).try_for_each(|index| log.remove(index).map(drop))?;
-    }
-    Ok(())
+fn remove(change: &WriteTransaction, indexes: RangeInclusive<u64>) -> Result<(), redb::Error> {
+    Ok(change.open_table(LOG)?.retain_in(indexes, |_, _| false)?)
 }

@@ -10,3 +10,4 @@ mod released_0_5;
 mod released_0_7;
 mod resources;
 mod secrets;
+mod with_0_9;

@@ -2,7 +2,7 @@ module raftring-redis-client
 
 go 1.27
 
-require github.com/redis/go-redis/v9 v9.24.0
+require github.com/redis/go-redis/v9 v9.24.1
 
 require (
 	github.com/cespare/xxhash/v2 v2.3.0 // indirect

@@ -1,0 +1,11 @@
+//! A real build of 0.9.0, which has postcard 1, beside today's: `tests/run.sh upgrades_from_0_9`.
+
+use raftring_testkit::release::V0_9;
+
+use crate::released_0_7::upgrade_all_and_roll_one_back;
+
+#[test]
+#[ignore = "long"]
+fn the_trees_and_the_logs_open_whole_and_a_member_is_rolled_back() {
+    upgrade_all_and_roll_one_back(V0_9);
+}
