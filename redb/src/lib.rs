@@ -23,8 +23,9 @@ use crate::lock::{LockedFile, while_locked};
 pub fn open(builder: &Builder, path: &Path) -> Result<Database, DatabaseError> {
     let database = if has_data(path)? { reopen(builder, path)? } else { create(builder, path)? };
     // Also for an existing file: the process that renamed it may have been killed before this fsync.
-    let directory = path.parent().filter(|directory| !directory.as_os_str().is_empty());
-    File::open(directory.unwrap_or_else(|| Path::new(".")))?.sync_all()?;
+    if let Some(directory) = fs::canonicalize(path)?.parent() {
+        File::open(directory)?.sync_all()?;
+    }
     Ok(database)
 }
 

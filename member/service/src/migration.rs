@@ -5,6 +5,7 @@
 
 use std::error::Error;
 use std::fs::{self, File};
+use std::os::unix::fs::{MetadataExt, chown};
 use std::panic::catch_unwind;
 use std::path::Path;
 
@@ -19,18 +20,25 @@ pub(crate) fn is_needed(error: &(dyn Error + 'static)) -> bool {
 
 /// The caller must hold the lock of the data directory. Its next `raftring_redb::open` makes the rename durable.
 pub(crate) fn migrate(path: &Path) -> Result<(), DatabaseError> {
-    tracing::info!("migrating {} to redb's file format 3, which needs space for a copy", path.display());
-    let copy = path.with_added_extension("migrating");
-    if let Err(error) = write_converted_copy(path, &copy) {
+    // A symbolic link may lead to another disk, on which the database must stay.
+    let original = fs::canonicalize(path)?;
+    let copy = original.with_added_extension("migrating");
+    tracing::info!("migrating {} to redb's file format 3, which needs space for a copy", original.display());
+    if let Err(error) = write_converted_copy(&original, &copy) {
         // The copy may have filled the disk.
         let _ = fs::remove_file(&copy);
         return Err(error);
     }
-    Ok(fs::rename(copy, path)?)
+    fs::rename(copy, &original)?;
+    tracing::info!("migrated {}", original.display());
+    Ok(())
 }
 
 fn write_converted_copy(original: &Path, copy: &Path) -> Result<(), DatabaseError> {
     fs::copy(original, copy)?;
+    let metadata = fs::metadata(original)?;
+    // Only root may give a file away. Any other user can open its own copy.
+    let _ = chown(copy, Some(metadata.uid()), Some(metadata.gid()));
     File::open(copy)?.sync_all()?;
     // redb 2.6 panics at some kinds of damage, such as a file that is cut short.
     catch_unwind(|| convert(copy))
@@ -50,6 +58,7 @@ fn convert(path: &Path) -> Result<(), StorageError> {
 fn failed(error: impl Into<redb_2::Error>) -> StorageError {
     match error.into() {
         redb_2::Error::Io(cause) => StorageError::Io(cause),
+        redb_2::Error::Corrupted(cause) => StorageError::Corrupted(cause),
         error => StorageError::Corrupted(error.to_string()),
     }
 }

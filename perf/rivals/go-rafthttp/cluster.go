@@ -124,7 +124,7 @@ func (c *cluster) waitForStreams(m *meter) error {
 		wanted := make([]uint64, len(c.followers))
 		for follower := range c.followers {
 			wanted[follower] = m.followers[follower].hellos.Load() + 1
-			c.leader.transport.Send([]raftpb.Message{head(follower, 0)})
+			c.leader.transport.Send([]*raftpb.Message{hello(follower)})
 		}
 		time.Sleep(100 * time.Millisecond)
 		haveAll := true
@@ -157,23 +157,23 @@ func (c *cluster) stop() {
 }
 
 // Process counts what a follower got and, under rtt, answers it; at the leader it sends the next.
-func (m *member) Process(_ context.Context, message raftpb.Message) error {
+func (m *member) Process(_ context.Context, message *raftpb.Message) error {
 	if m.follower < 0 {
-		if next := m.meter.circles.process(&message); next != nil {
+		if next := m.meter.circles.process(message); next != nil {
 			m.transport.Send(next)
 		}
 		return nil
 	}
-	number, isNumbered := m.meter.messages.number(&message)
+	number, isNumbered := m.meter.messages.number(message)
 	if !isNumbered {
-		if message.Type == raftpb.MsgApp {
+		if message.GetType() == raftpb.MsgApp {
 			m.meter.followers[m.follower].hellos.Add(1)
 		}
 		return nil
 	}
 	if m.meter.mode == rtt {
 		// The leader sees it home and counts it: what both write would move from core to core.
-		m.transport.Send([]raftpb.Message{answer(&message)})
+		m.transport.Send([]*raftpb.Message{answer(message)})
 		return nil
 	}
 	m.meter.arrived(m.follower, number)

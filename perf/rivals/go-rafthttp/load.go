@@ -19,7 +19,7 @@ type load struct {
 	batch       uint64
 	inFlightMax uint64
 	next        []uint64
-	list        []raftpb.Message
+	list        []*raftpb.Message
 }
 
 func newLoad(p *plan, m *meter, t *rafthttp.Transport) *load {
@@ -139,7 +139,7 @@ func newCircles(p *plan, m *meter) *circles {
 }
 
 // start makes the first message to each follower.
-func (c *circles) start() (list []raftpb.Message) {
+func (c *circles) start() (list []*raftpb.Message) {
 	now := c.meter.now()
 	for follower := range c.under {
 		list = c.send(list, follower, now)
@@ -148,10 +148,10 @@ func (c *circles) start() (list []raftpb.Message) {
 }
 
 // process takes a MsgAppResp and returns the next message, unless the run is over.
-func (c *circles) process(m *raftpb.Message) []raftpb.Message {
+func (c *circles) process(m *raftpb.Message) []*raftpb.Message {
 	now := c.meter.now()
-	follower, known := c.followers[m.From]
-	if !known || m.Type != raftpb.MsgAppResp {
+	follower, known := c.followers[m.GetFrom()]
+	if !known || m.GetType() != raftpb.MsgAppResp {
 		return nil
 	}
 	c.under[follower].mu.Lock()
@@ -164,7 +164,7 @@ func (c *circles) process(m *raftpb.Message) []raftpb.Message {
 	return c.send(nil, follower, now)
 }
 
-func (c *circles) send(list []raftpb.Message, follower int, now int64) []raftpb.Message {
+func (c *circles) send(list []*raftpb.Message, follower int, now int64) []*raftpb.Message {
 	own := &c.under[follower]
 	own.mu.Lock()
 	defer own.mu.Unlock()

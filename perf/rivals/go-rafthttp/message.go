@@ -30,42 +30,68 @@ func newMessages(p *plan) messages {
 	return messages{payload: payload, entries: uint64(p.entriesPerMessage)}
 }
 
-// appendBatch appends messages first up to next to the follower. Their entries share one
-// allocation: raft's are slices of one log, too.
-func (m *messages) appendBatch(batch []raftpb.Message, follower int, first, next uint64) []raftpb.Message {
-	entries := make([]raftpb.Entry, (next-first)*m.entries)
+// The fields of raftpb's types are pointers. All messages share the values that never change.
+var (
+	msgApp     = raftpb.MsgApp.Enum()
+	msgAppResp = raftpb.MsgAppResp.Enum()
+	leaderTerm = new(uint64(term))
+	leaderID   = new(memberID(0))
+)
+
+// indexed keeps a message or an entry beside the index that it points to, so that one allocation has both.
+type indexed[T any] struct {
+	value T
+	index uint64
+}
+
+// appendBatch appends messages first up to next to the follower. They share their
+// allocations: raft's entries are slices of one log, too.
+func (m *messages) appendBatch(batch []*raftpb.Message, follower int, first, next uint64) []*raftpb.Message {
+	log := make([]indexed[raftpb.Entry], (next-first)*m.entries)
+	entries := make([]*raftpb.Entry, len(log))
 	index := indexBase + first*m.entries
-	for i := range entries {
-		entries[i] = raftpb.Entry{Term: term, Index: index + uint64(i) + 1, Data: m.payload}
+	for i := range log {
+		entry := &log[i]
+		entry.index = index + uint64(i) + 1
+		entry.value = raftpb.Entry{Term: leaderTerm, Index: &entry.index, Data: m.payload}
+		entries[i] = &entry.value
 	}
-	for number := first; number < next; number++ {
-		message := head(follower, indexBase+number*m.entries)
-		at := (number - first) * m.entries
+	to := new(memberID(follower + 1))
+	appends := make([]indexed[raftpb.Message], next-first)
+	for i := range appends {
+		at := uint64(i) * m.entries
+		message := makeHead(&appends[i], to, index+at)
 		message.Entries = entries[at : at+m.entries : at+m.entries]
 		batch = append(batch, message)
 	}
 	return batch
 }
 
-// head is a MsgApp without entries; with index 0 a hello.
-func head(follower int, index uint64) raftpb.Message {
-	return raftpb.Message{
-		Type: raftpb.MsgApp, To: memberID(follower + 1), From: memberID(0),
-		Term: term, LogTerm: term, Index: index, Commit: index,
+// makeHead makes a MsgApp without entries in this place.
+func makeHead(place *indexed[raftpb.Message], to *uint64, index uint64) *raftpb.Message {
+	place.index = index
+	place.value = raftpb.Message{
+		Type: msgApp, To: to, From: leaderID,
+		Term: leaderTerm, LogTerm: leaderTerm, Index: &place.index, Commit: &place.index,
 	}
+	return &place.value
 }
 
-func answer(m *raftpb.Message) raftpb.Message {
-	return raftpb.Message{
-		Type: raftpb.MsgAppResp, To: m.From, From: m.To, Term: m.Term,
-		Index: m.Index + uint64(len(m.Entries)),
-	}
+// hello is a MsgApp with index 0.
+func hello(follower int) *raftpb.Message {
+	return makeHead(new(indexed[raftpb.Message]), new(memberID(follower+1)), 0)
+}
+
+func answer(m *raftpb.Message) *raftpb.Message {
+	place := &indexed[raftpb.Message]{index: m.GetIndex() + uint64(len(m.Entries))}
+	place.value = raftpb.Message{Type: msgAppResp, To: m.From, From: m.To, Term: m.Term, Index: &place.index}
+	return &place.value
 }
 
 // number of a MsgApp of the load; false for a hello and for anything else.
 func (m *messages) number(message *raftpb.Message) (uint64, bool) {
-	if message.Type != raftpb.MsgApp || message.Index < indexBase {
+	if message.GetType() != raftpb.MsgApp || message.GetIndex() < indexBase {
 		return 0, false
 	}
-	return (message.Index - indexBase) / m.entries, true
+	return (message.GetIndex() - indexBase) / m.entries, true
 }

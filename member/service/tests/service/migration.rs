@@ -5,6 +5,7 @@
 //! default it put 20 more keys and was killed, so those are durable only in the log. That is the directory `killed`.
 
 use std::fs;
+use std::os::unix::fs::symlink;
 use std::process::Command;
 
 use raftring_testkit::{Need, skip};
@@ -66,7 +67,7 @@ impl Released {
     }
 
     /// Starts the member, and compares all its tables with what 0.9.0 was given.
-    fn check(mut self) {
+    fn check(&mut self) {
         self.cluster.start(&[0]);
         assert!(!self.has_copy());
         let host = self.cluster.host;
@@ -108,7 +109,7 @@ fn a_kill_at_any_step_of_the_migration_loses_nothing() {
     // Returns whether the original was still in place.
     let kill = |call: &str, nth: usize| {
         println!("a kill in call {nth} of {call}");
-        let released = Released::unpack("killed");
+        let mut released = Released::unpack("killed");
         let original = released.database();
         start_and_kill(&released.cluster, call, nth);
         let is_original = released.database() == original;
@@ -119,6 +120,15 @@ fn a_kill_at_any_step_of_the_migration_loses_nothing() {
     assert!((1..).take_while(|nth| kill("fdatasync", *nth)).count() >= 5);
     assert!((0..).take_while(|power| kill("pwrite64", 1 << power)).count() >= 5);
     assert!(kill("/^rename", 1));
+}
+
+#[test]
+fn a_database_behind_a_symbolic_link_is_migrated_where_it_is() {
+    let mut released = Released::unpack("stopped");
+    let (link, elsewhere) = (released.cluster.path("0/kv.redb"), released.cluster.path("elsewhere"));
+    fs::rename(&link, &elsewhere).and_then(|()| symlink(&elsewhere, &link)).expect("they are ours");
+    released.check();
+    assert!(link.is_symlink());
 }
 
 #[test]
