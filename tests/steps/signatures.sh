@@ -1,7 +1,7 @@
 # Compares the public items of the published libraries with those of the latest release.
 
-# The last change of code in 0.9.0, which has all items of the releases before it.
-signatures_release=7974cb46
+# This commit has all items of 0.9.0 and of the releases before it, with the types of redb 5 and postcard 2.
+signatures_release=d874ac91
 
 # describe_libraries <workspace> <directory>: puts rustdoc's JSON of each published library into that directory.
 describe_libraries() {

@@ -65,7 +65,7 @@ step_models() {
         --config profile.release.package.generator.opt-level=2 models::
 }
 
-# The checks of the latest release have run the models, so CI runs them only if their code differs from that release.
+# The models have passed in that commit, so CI runs them only if their code differs from it.
 step_changed_models() {
     [ "$all" = 1 ] || git diff --quiet "$signatures_release" -- src/sync src/buf src/primitives.rs src/models.rs || step_models
 }
