@@ -23,6 +23,8 @@ unpack_all() {
         unpack "$1" "$name" || return
     done
     cp Cargo.lock "$1/"
+    # cargo warns of profiles in a member of a workspace.
+    sed -i '/^\[profile\./,/^$/d' "$1/raftring/Cargo.toml"
     {
         printf '[workspace]\nresolver = "3"\nmembers = [%s]\n' "$(printf '"%s", ' "${published[@]}")"
         printf '[profile.dev]\ndebug = false\n'
@@ -165,7 +167,8 @@ test_latest_openraft() {
 }
 
 step_packages() {
-    step "packages" check_packages
+    # The packages lack clippy.toml, and the step `lints` has the same code.
+    step "packages" without_clippy check_packages
     step "the README's programs on the packages" with PROTOC=/nonexistent run_readme_programs package
     [ "$all" = 1 ] && has_protoc || return 0
     step "the same with prost" run_readme_programs package --no-default-features --features prost
