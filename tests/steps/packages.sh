@@ -16,19 +16,20 @@ unpack() {
     done
 }
 
-# unpack_all <directory>: makes a workspace whose members depend on each other as they would in the registry.
+# unpack_all <directory> <packages...>: makes a workspace whose members depend on each other as they would in the registry.
 unpack_all() {
     local name
-    for name in "${published[@]}"; do
+    rm -rf "$1"
+    for name in "${@:2}"; do
         unpack "$1" "$name" || return
     done
     cp Cargo.lock "$1/"
     # cargo warns of profiles in a member of a workspace.
     sed -i '/^\[profile\./,/^$/d' "$1/raftring/Cargo.toml"
     {
-        printf '[workspace]\nresolver = "3"\nmembers = [%s]\n' "$(printf '"%s", ' "${published[@]}")"
+        printf '[workspace]\nresolver = "3"\nmembers = [%s]\n' "$(printf '"%s", ' "${@:2}")"
         printf '[profile.dev]\ndebug = false\n'
-        patches "$1" "${published[@]}"
+        patches "$@"
     } >"$1/Cargo.toml"
 }
 
@@ -42,7 +43,7 @@ patches() {
 }
 
 check_packages() {
-    unpack_all "$logs/packages" &&
+    unpack_all "$logs/packages" "${published[@]}" &&
         cargo check --manifest-path "$logs/packages/Cargo.toml" --workspace --lib --bins --examples --features "$documented_features"
 }
 
@@ -137,7 +138,7 @@ run_installed_ctl() {
     local root
     root=$(mktemp -d -p "$logs")
     cd "$root" || return
-    cargo install --debug --locked --root "$root" "$@" || return
+    PATH=$PATH:$root/bin without_clippy cargo install --debug --locked --root "$root" "$@" || return
     export RAFTRING_TOKEN=only-for-this-test RAFTRING_ENDPOINTS=$notes_port
     # The member stops when its input ends, so the commands run in the pipe before it.
     {
@@ -182,7 +183,7 @@ step_latest_openraft() {
 
 step_dependents() {
     local source
-    step "unpacking the packages" unpack_all "$logs/packages" || return
+    step "unpacking the packages" unpack_all "$logs/packages" raftring{,-member,-ctl} || return
     for source in package path git; do
         step "a crate that has raftring-member by $source" check_user "$source"
         ! has_protoc || step "the same with prost" check_user_with_prost "$source"
