@@ -8,13 +8,14 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
-use std::os::unix::fs::{FileExt, MetadataExt};
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use rustix::fs::statvfs;
 
+use crate::private_files::{FILE_MODE, create_directory};
 use crate::snapshot::{SinkError, SnapshotSink, SnapshotSource};
 
 /// Bytes that stay free on the disk: a member with a full disk fails, while a member that lacks a snapshot
@@ -37,7 +38,7 @@ const PART: &str = ".snap.db.part";
 static NEXT_PART: AtomicU64 = AtomicU64::new(0);
 
 /// A directory that stores received snapshot databases. Clones share it. Each process needs its own
-/// directory.
+/// directory. A new directory gets mode 0700, and each file 0600.
 #[derive(Clone, Debug)]
 pub struct SnapshotFolder {
     path: Arc<Path>,
@@ -52,7 +53,7 @@ impl SnapshotFolder {
     /// If the directory cannot be created or read.
     pub fn open(path: impl AsRef<Path>) -> io::Result<Self> {
         let path = path.as_ref();
-        fs::create_dir_all(path)?;
+        create_directory(path)?;
         for entry in fs::read_dir(path)? {
             let entry = entry?;
             if entry.file_name().to_str().is_some_and(|name| name.ends_with(PART)) {
@@ -82,7 +83,7 @@ impl SnapshotFolder {
         self.check_space()?;
         let number = NEXT_PART.fetch_add(1, Ordering::Relaxed);
         let part = self.path.join(format!("{index:016x}.{number}{PART}"));
-        let file = OpenOptions::new().write(true).create_new(true).open(&part)?;
+        let file = OpenOptions::new().write(true).create_new(true).mode(FILE_MODE).open(&part)?;
         Ok(FileSink { folder: self.clone(), file, part, path: self.file(index), unsynced: 0 })
     }
 

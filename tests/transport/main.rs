@@ -30,6 +30,7 @@ mod loopback;
 mod metrics;
 mod networks;
 mod pipeline;
+mod private_files;
 mod probing;
 mod rafthttp;
 mod refusals;
