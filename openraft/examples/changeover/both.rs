@@ -1,11 +1,18 @@
 //! The network of the release in between: it sends over raftring to each member that has it, and otherwise over the former network.
+//!
+//! It forwards the methods with a default too, because a default would replace what each network does. clippy reports a missing one.
 
 use std::io::Cursor;
 
+use futures_util::Stream;
 use openraft::alias::{SnapshotOf, VoteOf};
+use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError};
-use openraft::network::{RPCOption, RaftNetworkV2};
-use openraft::raft::{AppendEntriesRequest, AppendResult, SnapshotResponse, VoteRequest, VoteResponse};
+use openraft::network::{Backoff, RPCOption, RaftNetworkV2};
+use openraft::raft::{
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
+    VoteRequest, VoteResponse,
+};
 use openraft::{BasicNode, RaftNetworkFactory};
 use raftring_openraft::Connection;
 pub(crate) use raftring_openraft::{Disk, Machine, Network};
@@ -26,6 +33,7 @@ pub(crate) struct Clients {
     new: Connection<Types, Data>,
 }
 
+#[deny(clippy::missing_trait_methods)]
 impl RaftNetworkFactory<Types> for Both {
     type Network = Clients;
 
@@ -40,8 +48,14 @@ impl RaftNetworkFactory<Types> for Both {
         let former = self.former.new_heartbeat_client(target, node).await;
         Clients { former, new: self.new.new_heartbeat_client(target, node).await }
     }
+
+    async fn new_snapshot_client(&mut self, target: u64, node: &BasicNode) -> Clients {
+        let former = self.former.new_snapshot_client(target, node).await;
+        Clients { former, new: self.new.new_snapshot_client(target, node).await }
+    }
 }
 
+#[deny(clippy::missing_trait_methods)]
 impl RaftNetworkV2<Types> for Clients {
     type SnapshotData = Data;
 
@@ -57,6 +71,22 @@ impl RaftNetworkV2<Types> for Clients {
         }
     }
 
+    /// A stream stays on its network. When it fails, openraft starts another one.
+    fn stream_append<'s, S>(
+        &'s mut self,
+        input: S,
+        option: RPCOption,
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<AppendResult<Types>, RPCError<Types>>>, RPCError<Types>>>
+    where
+        S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static,
+    {
+        if self.new.is_linked() {
+            self.new.stream_append(input, option)
+        } else {
+            self.former.stream_append(input, option)
+        }
+    }
+
     async fn vote(
         &mut self,
         rpc: VoteRequest<Types>,
@@ -66,6 +96,30 @@ impl RaftNetworkV2<Types> for Clients {
             self.new.vote(rpc, option).await
         } else {
             self.former.vote(rpc, option).await
+        }
+    }
+
+    async fn pre_vote(
+        &mut self,
+        rpc: VoteRequest<Types>,
+        option: RPCOption,
+    ) -> Result<VoteResponse<Types>, RPCError<Types>> {
+        if self.new.is_linked() {
+            self.new.pre_vote(rpc, option).await
+        } else {
+            self.former.pre_vote(rpc, option).await
+        }
+    }
+
+    async fn transfer_leader(
+        &mut self,
+        rpc: TransferLeaderRequest<Types>,
+        option: RPCOption,
+    ) -> Result<TransferLeaderResponse<Types>, RPCError<Types>> {
+        if self.new.is_linked() {
+            self.new.transfer_leader(rpc, option).await
+        } else {
+            self.former.transfer_leader(rpc, option).await
         }
     }
 
@@ -81,5 +135,9 @@ impl RaftNetworkV2<Types> for Clients {
         } else {
             self.former.full_snapshot(vote, snapshot, cancel, option).await
         }
+    }
+
+    fn backoff(&self) -> Option<Backoff> {
+        if self.new.is_linked() { self.new.backoff() } else { self.former.backoff() }
     }
 }

@@ -1,7 +1,9 @@
 //! The network of the release in between: it sends over raftring to each member that has it, and otherwise over the former network.
+//!
+//! It forwards the methods with a default too, because a default would replace what each network does. clippy reports a missing one.
 
 use openraft::error::{Fatal, InstallSnapshotError, RPCError, RaftError, ReplicationClosed, StreamingError};
-use openraft::network::RPCOption;
+use openraft::network::{Backoff, RPCOption};
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse, SnapshotResponse,
     VoteRequest, VoteResponse,
@@ -26,6 +28,7 @@ pub(crate) struct Clients {
     new: Connection<Types>,
 }
 
+#[deny(clippy::missing_trait_methods)]
 impl RaftNetworkFactory<Types> for Both {
     type Network = Clients;
 
@@ -34,6 +37,7 @@ impl RaftNetworkFactory<Types> for Both {
     }
 }
 
+#[deny(clippy::missing_trait_methods)]
 impl RaftNetwork<Types> for Clients {
     async fn append_entries(
         &mut self,
@@ -72,5 +76,9 @@ impl RaftNetwork<Types> for Clients {
         option: RPCOption,
     ) -> Result<InstallSnapshotResponse<u64>, Error<RaftError<u64, InstallSnapshotError>>> {
         self.former.install_snapshot(rpc, option).await
+    }
+
+    fn backoff(&self) -> Backoff {
+        if self.new.is_linked() { self.new.backoff() } else { self.former.backoff() }
     }
 }
