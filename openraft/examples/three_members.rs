@@ -1,13 +1,13 @@
 //! Three members of a replicated map in one process. Their leader is stopped, and the others continue.
 //!
-//!     cargo run -p raftring-openraft --example three_members
+//!     cargo run -p raftring-openraft --example three_members -- [CLUSTER]
 
 mod map;
 
 use std::{collections::BTreeMap, error::Error, net::TcpListener, sync::Arc, time::Duration};
 
 use openraft::{BasicNode, Raft};
-use raftring::{Config, Cores, CoresConfig, Level, Listen, LogObserver};
+use raftring::{ClusterId, Config, Cores, CoresConfig, Level, Listen, LogObserver};
 use raftring_openraft::{Disk, Machine, Network};
 
 use map::{Map, Set, Types};
@@ -21,16 +21,17 @@ struct Member {
     map: Machine<Types, Map>,
 }
 
-async fn start(id: u64, cores: &Cores) -> Result<Member, Box<dyn Error>> {
+/// Starts a new member. To restart one, call `Disk::open` instead of `Disk::create`.
+async fn start(cluster: ClusterId, id: u64, cores: &Cores) -> Result<Member, Box<dyn Error>> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let address = listener.local_addr()?.to_string();
-    let mut config = Config::new(id, 0x1000); // the cluster's id is the same for all members
+    let mut config = Config::new(id, cluster);
     config.listen = Listen::Listener(listener);
     config.observer = Arc::new(LogObserver::spawn(Level::Warn, |line| eprintln!("{line}"))?);
     let network = Network::start(config, cores)?;
 
     let file = std::env::temp_dir().join(format!("three_members-{}-{id}", std::process::id()));
-    let disk = Disk::open(&file)?;
+    let disk = Disk::create(&file)?;
     std::fs::remove_file(file)?; // the open file stays until the end of the process
     let map = Machine::open(disk.clone())?;
     let settings = openraft::Config {
@@ -51,10 +52,12 @@ async fn lead(raft: &Raft<Types, Machine<Types, Map>>) {
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
+    // Each cluster has its own name, so that it refuses the members of another one.
+    let name = std::env::args().nth(1).unwrap_or_else(|| format!("three_members-{}", std::process::id()));
     let cores = Cores::start(&CoresConfig::here(1))?;
     let mut members = Vec::new();
     for id in 1..=3 {
-        members.push(start(id, &cores).await?);
+        members.push(start(ClusterId::from_name(&name), id, &cores).await?);
     }
     let nodes = members.iter().map(|member| (*member.raft.node_id(), BasicNode::new(&member.address)));
     members[0].raft.initialize(nodes.collect::<BTreeMap<_, _>>()).await?; // once in the life of the cluster

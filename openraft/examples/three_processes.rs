@@ -2,8 +2,9 @@
 //!
 //! ```sh
 //! cargo run -p raftring-openraft --example three_processes        # starts three members, and shows how to use them
-//! cargo run -p raftring-openraft --example three_processes -- 127.0.0.2                    # the same on this address
-//! cargo run -p raftring-openraft --example three_processes -- 1 127.0.0.1:5001 one.redb    # starts one
+//! cargo run -p raftring-openraft --example three_processes -- 127.0.0.2          # the same on this address
+//! cargo run -p raftring-openraft --example three_processes -- create one.redb    # creates the file of a new member
+//! cargo run -p raftring-openraft --example three_processes -- my-map 1 127.0.0.1:5001 one.redb    # starts it in that cluster
 //! ```
 //!
 //! | request | effect |
@@ -21,15 +22,19 @@ mod server;
 
 use std::process::{Child, Command};
 
+use raftring_openraft::Disk;
+
 use server::Failure;
 
 /// Starts three members, and waits until they exit.
 fn start_all(host: &str) -> Result<(), Failure> {
-    let folder = std::env::temp_dir().join(format!("three_processes-{}", std::process::id()));
+    let cluster = format!("three_processes-{}", std::process::id());
+    let folder = std::env::temp_dir().join(&cluster);
     std::fs::create_dir(&folder)?;
     let start = |id: u16| {
         let (address, file) = (format!("{host}:{}", 5000 + id), folder.join(format!("{id}.redb")));
-        Command::new(std::env::current_exe()?).args([&id.to_string(), &address]).arg(file).spawn()
+        Disk::create(&file)?;
+        Command::new(std::env::current_exe()?).args([&cluster, &id.to_string(), &address]).arg(file).spawn()
     };
     let members = (1..=3).map(start).collect::<Result<Vec<Child>, _>>()?;
     let all = format!("1={host}:5001 2={host}:5002 3={host}:5003");

@@ -17,19 +17,26 @@ use crate::lock::{LockedFile, while_locked};
 /// Opens a file or creates it, in place of [`Builder::create`]. After a crash this rewrites the whole file.
 ///
 /// A new file is renamed into place when it is complete, because redb refuses a half-initialised file. Until then its name ends
-/// in `.unfinished`.
+/// in `.unfinished`. It has mode 0600.
 ///
 /// No other process can open the file until it is closed, so the builder must have the default [`redb::ConcurrencyMode`].
 pub fn open(builder: &Builder, path: &Path) -> Result<Database, DatabaseError> {
     let database = if has_data(path)? { reopen(builder, path)? } else { create(builder, path)? };
-    // Also for an existing file: the process that renamed it may have been killed before this fsync.
-    if let Some(directory) = fs::canonicalize(path)?.parent() {
-        File::open(directory)?.sync_all()?;
-    }
+    sync_name(path)?;
     Ok(database)
 }
 
-/// The same for the application's storage, in place of [`Builder::create_with_backend`].
+/// Like [`open`], but never creates a database. Returns `None` if the file is missing or empty.
+pub fn open_existing(builder: &Builder, path: &Path) -> Result<Option<Database>, DatabaseError> {
+    if !has_data(path)? {
+        return Ok(None);
+    }
+    let database = reopen(builder, path)?;
+    sync_name(path)?;
+    Ok(Some(database))
+}
+
+/// Like [`open`] for the application's storage, in place of [`Builder::create_with_backend`].
 pub fn with_backend(builder: &Builder, backend: impl StorageBackend) -> Result<Database, DatabaseError> {
     while_locked(&backend, || recovery::rewrite_backend(&backend))?;
     builder.create_with_backend(backend)
@@ -43,7 +50,7 @@ fn reopen(builder: &Builder, path: &Path) -> Result<Database, DatabaseError> {
 
 fn create(builder: &Builder, path: &Path) -> Result<Database, DatabaseError> {
     let new = path.with_added_extension("unfinished");
-    let locked = LockedFile::open(&new)?;
+    let locked = LockedFile::open_or_create(&new)?;
     if has_data(path)? {
         // Another process has created it meanwhile.
         return Err(DatabaseError::DatabaseAlreadyOpen);
@@ -52,6 +59,11 @@ fn create(builder: &Builder, path: &Path) -> Result<Database, DatabaseError> {
     let database = builder.create_with_backend(locked)?;
     fs::rename(new, path)?;
     Ok(database)
+}
+
+/// An existing file needs this too, because the process that renamed it may have been killed before the fsync.
+fn sync_name(path: &Path) -> io::Result<()> {
+    fs::canonicalize(path)?.parent().map_or(Ok(()), |directory| File::open(directory)?.sync_all())
 }
 
 fn has_data(path: &Path) -> io::Result<bool> {

@@ -1,12 +1,16 @@
 //! Locks the storage before redb does, because a rewrite beside another writer would undo that writer's changes.
 
-use std::fs::{File, TryLockError};
+use std::fs::{File, OpenOptions, TryLockError};
 use std::io;
 use std::ops::Bound::Unbounded;
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use redb::backends::FileBackend;
 use redb::{BackendError, DatabaseError, StorageBackend};
+
+/// Only its owner can read and write a new file.
+const FILE_MODE: u32 = 0o600;
 
 /// A file that no release of redb can open until it is closed.
 ///
@@ -19,9 +23,16 @@ pub(super) struct LockedFile {
 }
 
 impl LockedFile {
-    /// Opens the file, or creates an empty one.
     pub(super) fn open(path: &Path) -> Result<Self, DatabaseError> {
-        let file = File::options().read(true).write(true).create(true).truncate(false).open(path)?;
+        Self::open_with(path, &mut File::options())
+    }
+
+    pub(super) fn open_or_create(path: &Path) -> Result<Self, DatabaseError> {
+        Self::open_with(path, File::options().create(true).truncate(false).mode(FILE_MODE))
+    }
+
+    fn open_with(path: &Path, options: &mut OpenOptions) -> Result<Self, DatabaseError> {
+        let file = options.read(true).write(true).open(path)?;
         file.try_lock().map_err(|error| match error {
             TryLockError::WouldBlock => DatabaseError::DatabaseAlreadyOpen,
             TryLockError::Error(error) => error.into(),

@@ -1,7 +1,8 @@
-//! Locks, and files that are cut short. The tests of openraft's `Disk` and of the reference service have the crashes.
+//! Locks, modes, and files that are cut short. The tests of openraft's `Disk` and of the reference service have the crashes.
 
 use std::assert_matches;
 use std::fs::{self, File, TryLockError};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use redb::backends::FileBackend;
@@ -35,6 +36,13 @@ fn insert(database: &Database, key: u64, value: &[u8]) {
 fn count_rows(database: &Database) -> u64 {
     let transaction = database.begin_read().expect("a transaction");
     transaction.open_table(ROWS).expect("the table").len().expect("its length")
+}
+
+#[test]
+fn a_new_file_is_private() {
+    let (_dir, path) = new_path();
+    drop(open(&path).expect("a new file"));
+    assert_eq!(fs::metadata(path).expect("the file").mode() & 0o777, 0o600);
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! A running cluster changes from a network of HTTP requests to raftring with a shared secret, while a client writes.
 //!
-//!     cargo run -p raftring-openraft --example changeover
-//!     cargo run -p raftring-openraft-09 --example changeover_09
+//!     cargo run -p raftring-openraft --example changeover -- [CLUSTER]
+//!     cargo run -p raftring-openraft-09 --example changeover_09 -- [CLUSTER]
 //!
 //! Each member restarts twice: first with both networks, and then with raftring alone. `both.rs` has the code that an application
 //! needs for that. The members share this process only so that one command shows it all.
@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use openraft::BasicNode;
-use raftring::{Config, Cores, CoresConfig, Listen, Tls};
+use raftring::{ClusterId, Config, Cores, CoresConfig, Listen, Tls};
 use tokio::sync::RwLock;
 use tokio::task::JoinHandle;
 
@@ -29,7 +29,7 @@ use map::{Map, Set, Types};
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
 /// A real cluster has its own secret, in a file for `Tls::from_secret_file`.
-const SECRET: &str = "2f8a1c4e7b90d3566ce1f02ab49d8e73";
+const SECRET: &str = "d6ec19b279e5f95e589c61da76583ba34e8d9ff67d312fccc992a6318c2229d0";
 
 const PATIENCE: Duration = Duration::from_secs(120);
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
@@ -59,8 +59,13 @@ fn second_port(address: &str) -> String {
     address.replace(":5001", ":5002")
 }
 
+/// Each cluster has its own name, so that it refuses the members of another one.
+fn cluster_name() -> String {
+    std::env::args().nth(1).unwrap_or_else(|| format!("changeover-{}", std::process::id()))
+}
+
 fn start_network(id: u64, cores: &Cores) -> Result<Network<Types>, Failure> {
-    let mut config = Config::new(id, 0x1000);
+    let mut config = Config::new(id, ClusterId::from_name(&cluster_name()));
     config.listen = Listen::Address(second_port(&stored_address(id)).parse()?);
     config.listen_tls = true;
     config.tls = Some(Tls::from_secret(SECRET));
@@ -156,7 +161,7 @@ async fn main() -> Result<(), Failure> {
     let mut disks = BTreeMap::new();
     for id in 1..=3 {
         let file = std::env::temp_dir().join(format!("changeover-{}-{id}", std::process::id()));
-        disks.insert(id, Disk::open(&file)?);
+        disks.insert(id, Disk::create(&file)?);
         std::fs::remove_file(file)?; // the open file stays until the end of the process
         let member = Member::start(id, Release::Former, disks[&id].clone(), &cores).await?;
         cluster.members.write().await.insert(id, member);

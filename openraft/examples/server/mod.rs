@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::{BasicNode, ChangeMembers, LogIdOptionExt, Raft};
-use raftring::{Answer, Config, Cores, CoresConfig, Level, Listen, LogObserver, Reply, Request};
+use raftring::{Answer, ClusterId, Config, Cores, CoresConfig, Level, Listen, LogObserver, Reply, Request};
 use raftring_openraft::{Disk, Machine, Network, stopped};
 
 use super::map::{Map, Set, Types};
@@ -24,18 +24,30 @@ struct Member {
     map: Machine<Types, Map>,
 }
 
-/// Runs a member until its raft ends.
+/// Each cluster has its own name. A cluster that has an ID already gives that instead, with the prefix `0x`.
+fn cluster_id(name: &str) -> Result<ClusterId, Failure> {
+    match name.strip_prefix("0x") {
+        Some(digits) => Ok(digits.parse()?),
+        None => Ok(ClusterId::from_name(name)),
+    }
+}
+
+/// Creates the file of a new member, or runs a member until its raft ends.
 #[tokio::main]
 pub(crate) async fn run(arguments: &[String]) -> Result<(), Failure> {
-    let [id, address, file] = arguments else { return Err("give ID ADDRESS FILE".into()) };
-    let id: u64 = id.parse()?;
+    let (cluster, id, address, file) = match arguments {
+        // A start never creates the file, so that it fails after a wrong path or with an unmounted volume.
+        [command, file] if command == "create" => return Ok(Disk::create(file).map(drop)?),
+        [cluster, id, address, file] => (cluster_id(cluster)?, id.parse::<u64>()?, address, file),
+        _ => return Err("give `create FILE` once for a new member, and then CLUSTER ID ADDRESS FILE".into()),
+    };
     let disk = Disk::open(file)?;
     let map = Machine::open(disk.clone())?;
 
     // The routes exist before the member whose map they serve.
     let member = Arc::new(OnceLock::<Member>::new());
     let (served, runtime) = (Arc::clone(&member), tokio::runtime::Handle::current());
-    let mut config = Config::new(id, 0x1000); // the cluster's id is the same for all members
+    let mut config = Config::new(id, cluster);
     config.listen = Listen::url(&format!("http://{address}"))?;
     config.observer = Arc::new(LogObserver::spawn(Level::Warn, |line| eprintln!("{line}"))?);
     config.routes = Some(Arc::new(move |request: Request, reply: Reply| {

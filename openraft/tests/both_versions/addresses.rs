@@ -13,7 +13,7 @@ use super::{PATIENCE, TIMEOUT, config, empty_disk};
 use crate::map::Types;
 use crate::{Member, Network, Rpcs as _};
 
-const SECRET: &str = "0123456789abcdef0123456789abcdef";
+const SECRET: &str = "66d65adc539cd76e46d7fc9e7257afb00b1124326d054c777ad4cea3c555b545";
 
 const PAUSE: Duration = Duration::from_millis(50);
 

@@ -14,6 +14,9 @@ use raftring_testkit::{PATIENCE, ProcessCluster, example, own_host, release, wai
 /// The arguments of a member, one in each line.
 pub(crate) const ARGUMENTS: &str = "RAFTRING_TEST_MEMBER";
 
+/// The examples of 0.9.0 have this ID in their code.
+const RELEASED_CLUSTER_ID: &str = "0x1000";
+
 /// The pause between two tries.
 const PAUSE: Duration = Duration::from_millis(40);
 
@@ -68,14 +71,21 @@ pub(crate) struct Cluster {
     pub(crate) members: ProcessCluster,
     /// The version with which each member was last started.
     pub(crate) versions: BTreeMap<usize, Version>,
+    /// The name or the ID of the cluster, for today's programs.
+    pub(crate) name: &'static str,
 }
 
 impl Cluster {
     /// Bootstraps a cluster of the members 1 to 3.
     pub(crate) fn new(version: Version) -> Self {
         let host = own_host();
-        let mut cluster =
-            Self { client: Client(host), members: ProcessCluster::new(host), versions: BTreeMap::new() };
+        let name = if matches!(version, Version::Released(_)) { RELEASED_CLUSTER_ID } else { "map" };
+        let mut cluster = Self {
+            client: Client(host),
+            members: ProcessCluster::new(host),
+            versions: BTreeMap::new(),
+            name,
+        };
         (1..=3).for_each(|id| cluster.start(id, version));
         let nodes: String = (1..=3).map(|id| format!("{id}={} ", cluster.client.address(id))).collect();
         wait_for("the cluster forms", || {
@@ -89,8 +99,20 @@ impl Cluster {
         self.members.path(&format!("{id}.redb"))
     }
 
+    /// Starts a member. Its file is created only before its first start.
     pub(crate) fn start(&mut self, id: usize, version: Version) {
-        let arguments = [id.to_string(), self.client.address(id), self.file(id).display().to_string()];
+        let file = self.file(id).display().to_string();
+        let arguments = [self.name, &id.to_string(), &self.client.address(id), &file];
+        let is_new = self.versions.insert(id, version).is_none();
+        // The programs of 0.9.0 take no cluster, and create their file at a start.
+        let is_released = matches!(version, Version::Released(_));
+        if is_new && !is_released {
+            assert!(Self::command(version, &["create", &file]).status().expect("it starts").success());
+        }
+        self.members.spawn(id, &mut Self::command(version, &arguments[usize::from(is_released)..]));
+    }
+
+    fn command(version: Version, arguments: &[&str]) -> Command {
         let mut command = Command::new("bash");
         // A write beyond the limit on the size of files fails without a signal, as on a full disk.
         // `cat` writes the log, because it has no such limit.
@@ -106,8 +128,7 @@ impl Cluster {
         if version == Version::V010WithPreVotes {
             command.env("PRE_VOTE", "1");
         }
-        self.members.spawn(id, &mut command);
-        self.versions.insert(id, version);
+        command
     }
 
     /// Kills a member. It must not have exited or panicked before.

@@ -11,7 +11,7 @@ mod with_0_9;
 
 use std::process::Command;
 
-use raftring_testkit::wait_until;
+use raftring_testkit::{assert_private, set_mode, wait_until};
 
 use cluster::{ARGUMENTS, Cluster, Load, Version};
 
@@ -84,14 +84,50 @@ fn fill_disk(version: Version) {
 }
 
 #[test]
-fn a_member_without_its_file_is_replaced_under_a_new_id() {
-    Cluster::new(Version::V010).under_load(Load::light(), |cluster, load| {
+fn a_restart_closes_an_open_file_and_logs_that() {
+    let mut cluster = Cluster::new(Version::V010);
+    cluster.kill(1);
+    assert_eq!(assert_private(cluster.file(1)), 1);
+    assert!(!cluster.members.log(1).contains("open to all users"));
+    set_mode(cluster.file(1), 0o644);
+    cluster.start(1, Version::V010);
+    wait_until("it warns", || cluster.members.log(1).contains("1.redb was open to all users"));
+    assert_eq!(assert_private(cluster.file(1)), 1);
+}
+
+#[test]
+fn a_member_of_a_cluster_with_another_name_is_refused() {
+    let mut cluster = Cluster::new(Version::V010);
+    cluster.kill(1);
+    cluster.name = "another map";
+    cluster.start(1, Version::V010);
+    wait_until("it is refused", || cluster.members.log(1).contains("cluster ID mismatch"));
+}
+
+#[test]
+fn a_member_without_its_file_does_not_start_and_is_replaced_under_a_new_id() {
+    lose_file(Version::V010);
+}
+
+#[test]
+#[ignore = "long"]
+fn a_member_with_0_9_without_its_file_does_not_start_and_is_replaced_under_a_new_id() {
+    lose_file(Version::V09);
+}
+
+fn lose_file(version: Version) {
+    Cluster::new(version).under_load(Load::light(), |cluster, load| {
         let lost = cluster.leader() % 3 + 1;
         cluster.kill(lost);
         std::fs::remove_file(cluster.file(lost)).expect("it is there");
+        cluster.start(lost, version);
+        assert!(!cluster.members.wait(lost).success());
+        wait_until("the log names the cause", || cluster.members.log(lost).contains("is missing or empty"));
+        assert!(!cluster.file(lost).exists());
+
         cluster.change(&format!("DELETE /members/{lost}"), "");
         load.wait_for_writes();
-        cluster.start(4, Version::V010);
+        cluster.start(4, version);
         cluster.change("PUT /members/4", &cluster.client.address(4));
         // The new member is a voter: without it the other one is no quorum.
         cluster.kill(lost % 3 + 1);

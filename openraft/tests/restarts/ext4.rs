@@ -45,7 +45,7 @@ async fn a_restart_after_a_failed_fsync_does_not_build_on_cached_pages() {
         return skip(Need::LoopDevices, "no file system can be mounted here");
     }
     let [before, after, filler] = ["before", "after", "volume/filler"].map(|name| mounts.0.join(name));
-    let mut disk = open(&before);
+    let mut disk = Disk::create(before.join("log")).expect("a new file");
     assert!(append(&mut disk, 0..3).await && mounts.run("sync --file-system before"));
     let filled = io::copy(&mut io::repeat(0), &mut File::create(&filler).expect("a file"));
     assert_eq!(filled.map_err(|error| error.kind()), Err(io::ErrorKind::StorageFull));

@@ -11,6 +11,7 @@ use openraft::storage::{RaftLogReader, RaftLogStorage, RaftLogStorageExt};
 use raftring::{Cores, CoresConfig};
 use raftring_openraft::redb::StorageBackend;
 use raftring_openraft::{Disk, DiskError};
+use raftring_testkit::{mode, set_mode};
 
 use crate::map::Types;
 use crate::power_cuts::{SimulatedFile, Survivors, entry};
@@ -148,7 +149,9 @@ async fn check_released(name: &str, [purged, last]: [u64; 2], written: BTreeMap<
     assert!(unpacked.status.success());
     let path = std::env::temp_dir().join(format!("raftring-released-{}-{name}", std::process::id()));
     std::fs::write(&path, unpacked.stdout).expect("a file");
+    set_mode(&path, 0o644);
     let mut disk = Disk::open(&path).expect("it can be opened");
+    assert_eq!(mode(&path), 0o600);
     std::fs::remove_file(path).expect("it is ours");
 
     let log = RaftLogStorage::<Types>::get_log_state(&mut disk).await.expect("it can be read");

@@ -1,7 +1,8 @@
 //! A member with a shared secret, as an existing application starts it. `Disk` and `Machine` stand in for its own storage.
 //!
 //!     (umask 077; openssl rand -hex 32 >cluster.secret)
-//!     cargo run -p raftring-openraft-09 --example own_storage -- 1 one.redb
+//!     cargo run -p raftring-openraft-09 --example own_storage -- create one.redb
+//!     cargo run -p raftring-openraft-09 --example own_storage -- my-map 1 one.redb
 
 mod map;
 
@@ -9,7 +10,7 @@ use std::error::Error;
 use std::sync::Arc;
 
 use openraft::Raft;
-use raftring::{Config, Cores, CoresConfig, Level, Listen, Tls, TracingObserver};
+use raftring::{ClusterId, Config, Cores, CoresConfig, Level, Listen, Tls, TracingObserver};
 use raftring_openraft_09::{Disk, Machine, Network, stopped};
 
 use map::{Map, Types as TypeConfig};
@@ -17,13 +18,17 @@ use map::{Map, Types as TypeConfig};
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     let arguments = Vec::from_iter(std::env::args().skip(1));
-    let [id, file] = &arguments[..] else { return Err("give ID FILE".into()) };
-    let id: u64 = id.parse()?;
+    let (cluster, id, file) = match &arguments[..] {
+        // A start never creates the storage, so that it fails after a wrong path or with an unmounted volume.
+        [command, file] if command == "create" => return Ok(Disk::create(file).map(drop)?),
+        [cluster, id, file] => (cluster, id.parse::<u64>()?, file),
+        _ => return Err("give `create FILE` once for a new member, and then CLUSTER ID FILE".into()),
+    };
     let log_store = Disk::open(file)?;
     let state_machine = Machine::<TypeConfig, Map>::open(log_store.clone())?;
     let raft_config = Arc::new(openraft::Config::default());
 
-    let mut config = Config::new(id, 0x1000); // all members have the same cluster ID
+    let mut config = Config::new(id, ClusterId::from_name(cluster)); // each cluster has its own name
     config.listen = Listen::Address("0.0.0.0:5001".parse()?);
     config.listen_tls = true;
     config.tls = Some(Tls::from_secret_file("cluster.secret"));

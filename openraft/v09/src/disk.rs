@@ -43,20 +43,34 @@ pub struct Disk {
 }
 
 impl Disk {
-    /// Opens the file, or creates it in an existing directory. After a crash it blocks while it rewrites and
-    /// checks the file.
+    /// Creates the file of a new member in an existing directory, with mode 0600. After a kill it can be called again.
+    ///
+    /// Call it in a separate command, and never because [`Disk::open`] has failed: a member that runs under its old ID
+    /// without its vote and its log can lose committed writes.
     ///
     /// # Errors
-    /// If the file is in use, cannot be read or written, or is not such a log.
+    /// [`DiskError::Exists`] if a member has stored anything in the file. Also if the file is in use or cannot be written.
+    pub fn create(path: impl AsRef<Path>) -> Result<Self, DiskError> {
+        Store::create(path.as_ref()).map(Self::new)
+    }
+
+    /// Opens a file that [`Disk::create`] has made. It blocks while it checks the file, which it also rewrites after a crash.
+    ///
+    /// If all users of the machine have rights to the file, it removes those and logs a warning.
+    ///
+    /// # Errors
+    /// [`DiskError::Missing`] after a wrong path, an unmounted volume or a lost disk. Also if the file is in use, cannot be
+    /// read or written, is damaged, or is not such a log.
     pub fn open(path: impl AsRef<Path>) -> Result<Self, DiskError> {
         Store::open(path.as_ref()).map(Self::new)
     }
 
     /// Uses a storage backend instead of a file, such as
-    /// [`InMemoryBackend`](crate::redb::backends::InMemoryBackend) in tests.
+    /// [`InMemoryBackend`](crate::redb::backends::InMemoryBackend) in tests. An empty backend becomes a new log, so the
+    /// application must notice itself if a member has lost its storage.
     ///
     /// # Errors
-    /// As for [`Disk::open`].
+    /// If the backend is in use, cannot be read or written, is damaged, or is not such a log.
     pub fn with_backend(backend: impl StorageBackend) -> Result<Self, DiskError> {
         Store::with_backend(backend).map(Self::new)
     }

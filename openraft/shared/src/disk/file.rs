@@ -1,16 +1,29 @@
-//! Opens the database with the settings of a log.
+//! Creates and opens the database, with the settings and the tables of a log.
 
+use std::io::{self, Write};
 use std::path::Path;
 
-use redb::{Builder, Database, StorageBackend};
+use raftring::private_files;
+use redb::{Builder, Database, ReadableDatabase, ReadableTableMetadata, StorageBackend, TableHandle};
+use tracing::subscriber::NoSubscriber;
 
-use super::{DiskError, failed};
+use super::{DiskError, LOG, failed};
 
 /// The size of redb's page cache.
 const CACHE_BYTES_MAX: usize = 64 << 20;
 
+/// Accepts a file in which nothing is stored yet, so that a creation can be repeated after a kill.
+pub(super) fn create(path: &Path) -> Result<Database, DiskError> {
+    let database = raftring_redb::open(&builder(), path).map_err(failed)?;
+    if has_rows(&database).map_err(failed)? {
+        return Err(DiskError::Exists(path.to_owned()));
+    }
+    accept(database, path)
+}
+
 pub(super) fn open(path: &Path) -> Result<Database, DiskError> {
-    raftring_redb::open(&builder(), path).map_err(failed)
+    let database = raftring_redb::open_existing(&builder(), path).map_err(failed)?;
+    accept(database.ok_or_else(|| DiskError::Missing(path.to_owned()))?, path)
 }
 
 /// Opens the application's storage.
@@ -21,33 +34,137 @@ pub(super) fn with_backend(backend: impl StorageBackend) -> Result<Database, Dis
 fn builder() -> Builder {
     let mut builder = Database::builder();
     builder.set_cache_size(CACHE_BYTES_MAX);
+    // redb verifies no checksum when it reads, so the member would apply and replicate a damaged entry.
+    builder.set_check_integrity_on_open(true);
     builder
+}
+
+/// Refuses the database of another program, which would pass for an empty log, and makes the file private.
+fn accept(database: Database, path: &Path) -> Result<Database, DiskError> {
+    if is_foreign(&database).map_err(failed)? {
+        return Err(DiskError::Invalid("it has the tables of another program".to_owned()));
+    }
+    if let Some(exposure) = private_files::close(path) {
+        warn(&exposure.to_string());
+    }
+    Ok(database)
+}
+
+fn has_rows(database: &Database) -> Result<bool, redb::Error> {
+    let transaction = database.begin_read()?;
+    for table in transaction.list_tables()? {
+        if !transaction.open_untyped_table(table)?.is_empty()? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// A file has no table at all if its creation was killed before the first commit.
+fn is_foreign(database: &Database) -> Result<bool, redb::Error> {
+    let tables = Vec::from_iter(database.begin_read()?.list_tables()?);
+    Ok(!tables.is_empty() && tables.iter().all(|table| table.name() != LOG.name()))
+}
+
+/// Logs where openraft does, or to standard error if the application has no subscriber.
+fn warn(text: &str) {
+    if tracing::dispatcher::get_default(|subscriber| subscriber.is::<NoSubscriber>()) {
+        let _ = writeln!(io::stderr(), "{text}");
+    } else {
+        tracing::warn!("{text}");
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::fs;
+    use std::path::PathBuf;
+    use std::{assert_matches, fs};
 
+    use redb::TableDefinition;
+    use tempfile::TempDir;
+
+    use super::super::{Store, VOTE, commit};
     use super::*;
 
-    #[test]
-    fn an_unfinished_file_is_replaced_and_others_are_left_alone() {
-        let dir = std::env::temp_dir().join(format!("raftring-disk-{}", std::process::id()));
-        let path = dir.join("log");
-        let unfinished = dir.join("log.unfinished");
-        assert!(matches!(open(&path), Err(DiskError::Io(_))), "the directory is missing");
-        fs::create_dir(&dir).expect("a directory");
+    const STORED_VOTE: &str = "the vote of this member";
 
+    fn new_path() -> (TempDir, PathBuf) {
+        let dir = TempDir::new().expect("a directory");
+        let path = dir.path().join("log");
+        (dir, path)
+    }
+
+    async fn create_with_vote(path: &Path) {
+        Store::create(path).expect("a new file").save(VOTE, &STORED_VOTE).await.expect("the disk works");
+    }
+
+    #[test]
+    fn a_missing_or_empty_file_is_not_opened() {
+        let (dir, path) = new_path();
+        assert_matches!(open(&path), Err(DiskError::Missing(missing)) if missing == path);
+        assert_matches!(open(&path.join("unmounted")), Err(DiskError::Missing(_)));
+        assert_matches!(create(&path.join("unmounted")), Err(DiskError::Io(_)));
+        assert_eq!(fs::read_dir(&dir).expect("a directory").count(), 0);
+
+        fs::write(&path, "").expect("a file");
+        assert_matches!(open(&path), Err(DiskError::Missing(_)));
+    }
+
+    #[test]
+    fn a_creation_that_is_killed_at_any_step_can_be_repeated() {
+        let (_dir, path) = new_path();
+        let unfinished = path.with_added_extension("unfinished");
         fs::write(&unfinished, [0; 5000]).expect("a file");
-        let first = open(&path).expect("it begins again");
+        assert_matches!(open(&path), Err(DiskError::Missing(_)));
+
+        // The file has its name, but no tables.
+        let first = create(&path).expect("it begins again");
         assert!(!unfinished.exists());
-        assert!(matches!(open(&path), Err(DiskError::InUse)));
+        assert_matches!(create(&path), Err(DiskError::InUse));
+        assert_matches!(open(&path), Err(DiskError::InUse));
         drop(first);
         open(&path).expect("it is closed");
 
+        Store::create(&path).expect("it gets its tables");
+        Store::create(&path).expect("nothing is stored in them");
+    }
+
+    #[tokio::test]
+    async fn a_file_with_data_is_not_created_again() {
+        let (_dir, path) = new_path();
+        create_with_vote(&path).await;
+        assert_matches!(create(&path), Err(DiskError::Exists(_)));
+        let vote: Option<String> =
+            Store::open(&path).and_then(|store| store.load(VOTE)).expect("it is whole");
+        assert_eq!(vote.as_deref(), Some(STORED_VOTE));
+    }
+
+    #[test]
+    fn the_file_of_another_program_is_refused() {
+        let (_dir, path) = new_path();
+        let other = TableDefinition::<u64, u64>::new("other");
+        let database = Database::create(&path).expect("a database");
+        commit(&database, |change| Ok(change.open_table(other).map(drop)?)).expect("a table");
+        drop(database);
+        for way in [create, open] {
+            assert_matches!(way(&path), Err(DiskError::Invalid(_)));
+        }
+
         fs::write(&path, "of another program").expect("a file");
-        assert!(matches!(open(&path), Err(DiskError::Invalid(_))));
+        for way in [create, open] {
+            assert_matches!(way(&path), Err(DiskError::Invalid(_)));
+        }
         assert_eq!(fs::read_to_string(&path).expect("it is there"), "of another program");
-        fs::remove_dir_all(dir).expect("it is ours");
+    }
+
+    #[tokio::test]
+    async fn a_file_that_was_damaged_while_it_was_closed_is_refused() {
+        let (_dir, path) = new_path();
+        create_with_vote(&path).await;
+        let mut bytes = fs::read(&path).expect("the file");
+        let at = bytes.windows(STORED_VOTE.len()).position(|part| part == STORED_VOTE.as_bytes());
+        bytes[at.expect("the vote")] ^= 1;
+        fs::write(&path, bytes).expect("it is ours");
+        assert_matches!(open(&path), Err(DiskError::Invalid(_)));
     }
 }

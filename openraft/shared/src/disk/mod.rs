@@ -6,7 +6,7 @@ mod machine;
 
 use std::io::ErrorKind::{InvalidData, UnexpectedEof};
 use std::ops::{RangeBounds, RangeInclusive};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use std::{fmt, io};
@@ -60,6 +60,16 @@ pub enum DiskError {
     /// The state machine panicked, or failed to persist a snapshot.
     #[error("the state machine has failed: look for its error or panic, and restart the member")]
     Machine,
+    /// The file that was to be opened is missing or empty.
+    #[error(
+        "{} is missing or empty: check the path and its volume. Create it only for a new member, and replace a member that \
+         has lost it by one with a new id",
+        .0.display()
+    )]
+    Missing(PathBuf),
+    /// The file that was to be created has data.
+    #[error("{} has data already: open it to restart its member, or give a new member another path", .0.display())]
+    Exists(PathBuf),
 }
 
 impl fmt::Debug for DiskError {
@@ -171,7 +181,12 @@ impl fmt::Debug for Store {
 }
 
 impl Store {
-    /// Opens a file, or creates it.
+    /// Creates the file of a new member.
+    pub fn create(path: &Path) -> Result<Self, DiskError> {
+        Self::new(file::create(path)?)
+    }
+
+    /// Opens an existing file.
     pub fn open(path: &Path) -> Result<Self, DiskError> {
         Self::new(file::open(path)?)
     }

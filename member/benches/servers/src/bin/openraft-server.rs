@@ -35,7 +35,7 @@ impl Server for MapServer {
 async fn run(flags: Flags) -> Outcome {
     let id = flags.urls.iter().position(|url| *url == flags.url).ok_or("its URL is not listed")? as u64 + 1;
     fs::create_dir_all(&flags.folder)?;
-    let disk = Disk::open(format!("{}/map.redb", flags.folder))?;
+    let disk = Disk::create(format!("{}/map.redb", flags.folder))?;
     let mut config = Config::new(id, 0x1000);
     config.listen = Listen::url(&flags.url)?;
     let cores = Cores::start(&CoresConfig::unpinned(1))?;
