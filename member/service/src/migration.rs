@@ -5,7 +5,8 @@
 
 use std::error::Error;
 use std::fs::{self, File};
-use std::os::unix::fs::{MetadataExt, chown};
+use std::io;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, chown};
 use std::panic::catch_unwind;
 use std::path::Path;
 
@@ -35,11 +36,13 @@ pub(crate) fn migrate(path: &Path) -> Result<(), DatabaseError> {
 }
 
 fn write_converted_copy(original: &Path, copy: &Path) -> Result<(), DatabaseError> {
-    fs::copy(original, copy)?;
+    // `fs::copy` would keep the mode of the original, which all users could read.
+    let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(copy)?;
+    io::copy(&mut File::open(original)?, &mut file)?;
     let metadata = fs::metadata(original)?;
     // Only root may give a file away. Any other user can open its own copy.
     let _ = chown(copy, Some(metadata.uid()), Some(metadata.gid()));
-    File::open(copy)?.sync_all()?;
+    file.sync_all()?;
     // redb 2.6 panics at some kinds of damage, such as a file that is cut short.
     catch_unwind(|| convert(copy))
         .map_err(|_| StorageError::Corrupted("redb 2.6 cannot read the file".to_owned()))??;

@@ -26,6 +26,8 @@ use std::time::Duration;
 use std::{env, io, panic};
 
 use raftring_member::{Failure, Shards};
+use rustix::fs::Mode;
+use rustix::process::umask;
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
@@ -44,6 +46,8 @@ const REPLIES_WAIT_MAX: Duration = Duration::from_secs(20);
 async fn main() -> ExitCode {
     // The message of a panic may have a client's bytes, which must not imitate a line of the log.
     panic::set_hook(Box::new(|panic| eprintln!("raftring-redis: {}", panic.to_string().escape_debug())));
+    // lsm-tree has no setting for the modes of its files.
+    umask(Mode::RWXG | Mode::RWXO);
     let result = match env::args_os().nth(1) {
         None => run().await,
         Some(argument) if argument == "--help" || argument == "-h" => {

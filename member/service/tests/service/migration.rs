@@ -8,7 +8,7 @@ use std::fs;
 use std::os::unix::fs::symlink;
 use std::process::Command;
 
-use raftring_testkit::{Need, skip};
+use raftring_testkit::{Need, mode, skip};
 use serde_json::Value;
 
 use crate::cluster::Cluster;
@@ -70,6 +70,7 @@ impl Released {
     fn check(&mut self) {
         self.cluster.start(&[0]);
         assert!(!self.has_copy());
+        assert_eq!(mode(self.cluster.path("0/kv.redb")), 0o600);
         let host = self.cluster.host;
         // The lease may have expired since the start. Either way its keys must be deleted.
         assert!(matches!(host.call(0, &format!("DELETE /leases/{LEASE}"), "").status, 200 | 404));

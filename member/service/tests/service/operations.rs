@@ -4,7 +4,7 @@ use std::net::TcpListener;
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
-use raftring_testkit::{Process, wait_for};
+use raftring_testkit::{Process, assert_private, wait_for};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use rustix::process::Signal;
 use serde_json::json;
@@ -333,4 +333,12 @@ fn members_use_tls() {
     cluster.start(&[0, 1, 2]);
     cluster.host.call(0, "PUT /kv/a", "1").ok();
     assert_eq!(cluster.host.call(1, "GET /kv/a", "").ok()["value"], "1");
+}
+
+#[test]
+fn other_users_cannot_read_the_data() {
+    let mut cluster = Cluster::of_one();
+    cluster.start(&[0]);
+    assert!(assert_private(cluster.directory(0)) > 1);
+    assert_eq!(assert_private(cluster.directory(0).join("kv.redb")), 1);
 }

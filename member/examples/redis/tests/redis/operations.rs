@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 use std::sync::mpsc::{TryRecvError, channel};
 use std::{fs, thread};
 
-use raftring_testkit::{PATIENCE, Process, eventually, own_host, todays_ctl, wait_for};
+use raftring_testkit::{PATIENCE, Process, assert_private, eventually, own_host, todays_ctl, wait_for};
 use rustix::process::Signal;
 
 use crate::cluster::{Cluster, files_in, has_redis_tools, redis_tool};
@@ -180,4 +180,11 @@ fn the_commands_that_run_sh_prints_work() {
     assert!(output.status.success(), "{output:?}");
     let output = String::from_utf8_lossy(&output.stdout);
     assert!(output.contains("OK\nhello\ngreeting\n") && output.ends_with("\n1001\n"), "{output}");
+}
+
+#[test]
+fn other_users_cannot_read_the_data() {
+    let cluster = Cluster::of_one(2);
+    assert!(assert_private(cluster.directory(0)) > 0);
+    assert!(assert_private(cluster.directory(0).join("database/trees")) > 0);
 }
