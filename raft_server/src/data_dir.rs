@@ -1,9 +1,12 @@
-//! Finds the data of other programs in the data directory. A new member must not start there: it would serve an empty
+//! Prepares the data directory. A new member must not start where another program has data: it would serve an empty
 //! map in place of that data.
 
 use std::path::{Path, PathBuf};
 
-use anyhow::{Result, bail};
+use anyhow::{Context, Result, bail};
+use raftring::private_files;
+use rustix::fs::Mode;
+use rustix::process::umask;
 
 use crate::flags::Flags;
 use crate::logging;
@@ -24,6 +27,17 @@ const HARMLESS: [&str; 10] = ["pem", "crt", "cer", "key", "csr", "crl", "env", "
 /// Limit on the files and directories that are examined. A data directory with more is assumed to belong to
 /// another program.
 const ENTRIES_MAX: usize = 4_096;
+
+/// Creates the directory unless it exists, and keeps it and all later files from other users.
+pub(crate) fn make_private(folder: &Path) -> Result<()> {
+    private_files::create_directory(folder).with_context(|| format!("cannot create {}", folder.display()))?;
+    // raft-engine has no setting for the modes of its files.
+    umask(Mode::RWXG | Mode::RWXO);
+    if let Some(exposure) = private_files::close(folder) {
+        logging::warn(exposure.to_string());
+    }
+    Ok(())
+}
 
 /// Whether this server has created a log there.
 pub(crate) fn has_log(folder: &Path) -> bool {

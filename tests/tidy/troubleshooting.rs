@@ -18,7 +18,7 @@ const SAMPLES: &str = "member/src/error_samples.rs";
 const WARNINGS: [&str; 4] = [".warn(", "warn!(", "error!(", "crit!("];
 
 /// Warnings whose text is made elsewhere: the file, a part of the call, and a quote that the page must have.
-const INDIRECT: [(&str, &str, &str); 8] = [
+const INDIRECT: [(&str, &str, &str); 9] = [
     ("api/events.rs", "line", "cannot be reached"),
     ("apply/applier.rs", "ahead", "which are not applied again"),
     ("group/node/snapshots.rs", "BackupIsCancelled", "a backup is cancelled, because writes need its space"),
@@ -26,6 +26,7 @@ const INDIRECT: [(&str, &str, &str); 8] = [
     ("group/node/calls.rs", "Warning::Behind", "the state machine is too far behind the log"),
     ("group/node/calls.rs", "Warning::NoLink", "this member has no link to the leader"),
     ("group/warnings.rs", "text()", "the disk hangs: a probe has waited for"),
+    ("system/directory.rs", "exposure", "open to all users of the machine"),
     ("system/meter.rs", "problem", "both run, but connections between them fail or are slow"),
 ];
 

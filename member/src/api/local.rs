@@ -10,6 +10,7 @@ use std::task::Poll;
 use std::time::{Duration, Instant};
 use std::{env, fmt, fs, future, io, thread};
 
+use raftring::private_files::create_directory;
 use raftring::{Fault, Injection, InjectionId};
 
 use super::local_member::{CrashPoint, LocalMember, POLL, compare_digests};
@@ -215,7 +216,7 @@ impl<S: StateMachine, M> LocalCluster<S, M> {
         for (at, url) in site.urls[..count].iter().enumerate() {
             let config = Config::new("local", url, &site.urls[..count]);
             let config = configured(config, |config| configure(at, config))?;
-            fs_err::create_dir(site.dir(at))?;
+            create_directory(&site.dir(at))?;
             let open = prepare(site.dir(at));
             prepared.push(PreparedNode { config, open, control: Arc::new(StartControl::local()) });
         }
@@ -575,7 +576,7 @@ impl Site {
     fn empty_dir(&self, at: usize) -> io::Result<()> {
         match fs_err::remove_dir_all(self.dir(at)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-            _ => fs_err::create_dir(self.dir(at)),
+            _ => create_directory(&self.dir(at)),
         }
     }
 }

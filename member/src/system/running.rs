@@ -81,6 +81,9 @@ impl<S: StateMachine> Running<S> {
             Budget::ONE_GROUP.warn_if_over_limit(&config);
         }
         let dir = Directory::lock(path)?.with_reads(&control.reads);
+        if shard_hooks.is_none() {
+            dir.make_private(&config.logger);
+        }
         control.check()?;
         // After each failure the state is dropped before `dir` releases the lock.
         let state = open_state(dir.path()).map_err(|error| open::explain_unopened(&dir, &config, error))?;

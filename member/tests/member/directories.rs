@@ -1,13 +1,13 @@
-//! Data directories that are old, damaged, deleted or in use.
+//! Data directories that are old, open to all, damaged, deleted or in use.
 
 use std::fs;
 use std::ops::ControlFlow;
 use std::path::Path;
 
 use raftring_member::{ClientId, Config, Error, Failure, LogEntry, inspect, read_log, recover};
-use raftring_testkit::{PATIENCE, take_turn};
+use raftring_testkit::{PATIENCE, assert_private, mode, set_mode, take_turn};
 
-use crate::cluster::{Site, together, words};
+use crate::cluster::{Log, Site, together, words};
 
 /// `tests/released/` has a directory for each format. None of them may ever change.
 #[test]
@@ -48,6 +48,32 @@ fn check_released(site: &Site) {
     assert_eq!(member.status().voters, ["http://127.0.59.1:23800"]);
     assert_eq!(member.remove("http://allowed:1").wait(), Ok(()));
     assert_eq!(member.allow("http://allowed:1").wait(), Ok(()));
+}
+
+#[test]
+fn other_users_cannot_read_the_data() {
+    let site = Site::new(1);
+    let member = site.open(0);
+    (0..150).for_each(|_| _ = member.write("word").wait().expect("a write"));
+    drop(member);
+    assert!(assert_private(site.dir(0)) >= 3, "a manifest, a segment and a snapshot");
+}
+
+#[test]
+fn a_start_closes_a_directory_that_is_open_to_all_and_warns() {
+    let site = Site::new(1);
+    assert_eq!(site.open(0).write("word").wait(), Ok(1));
+    set_mode(&site.root, 0o755);
+    for (before, after, warnings) in
+        [(0o755, 0o700, 1), (0o2775, 0o2770, 1), (0o750, 0o750, 0), (0o1777, 0o1777, 1)]
+    {
+        set_mode(site.dir(0), before);
+        let mut config = site.config(0);
+        let log = Log::of(&mut config);
+        assert_eq!(words(&site.try_open(0, config).expect("a member")), ["word"]);
+        assert_eq!([mode(&site.root), mode(site.dir(0))], [0o755, after]);
+        assert_eq!(log.warnings().iter().filter(|line| line.contains("open to all users")).count(), warnings);
+    }
 }
 
 #[test]

@@ -7,7 +7,7 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::os::unix::net::UnixDatagram;
 use std::process::Command;
 
-use raftring_testkit::{PATIENCE, wait_for, wait_until};
+use raftring_testkit::{PATIENCE, assert_private, set_mode, wait_for, wait_until};
 use rustix::fs::{CWD, Mode, mkfifoat};
 use rustix::process::Signal;
 
@@ -37,6 +37,20 @@ fn a_new_member_does_not_start_on_the_data_of_an_etcd() {
     assert_eq!(member.wait().code(), Some(1));
     assert!(member.log().contains("has the data of an etcd"), "{}", member.log());
     assert_eq!(fs::read_dir(member.data()).expect("its folder").count(), 1, "nothing was written");
+}
+
+#[test]
+fn other_users_cannot_read_the_data() {
+    let mut cluster = single();
+    cluster.start_all();
+    cluster.wait_for_leader();
+    cluster[0].kill();
+    assert!(assert_private(cluster[0].data()) > 1);
+
+    set_mode(cluster[0].data(), 0o755);
+    cluster[0].start();
+    wait_until("it warns", || cluster[0].log().contains("was open to all users"));
+    assert!(assert_private(cluster[0].data()) > 1);
 }
 
 #[test]

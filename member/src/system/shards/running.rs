@@ -66,6 +66,7 @@ impl<S: Sharded> RunningShards<S> {
     ) -> Result<Self, Failure> {
         refuse_mistyped(path)?;
         let dir = Directory::lock(path)?.with_reads(&control.reads);
+        dir.make_private(&config.logger);
         let volume_bytes = dir.volume_bytes()?;
         let config = files::fit_to_volume(config, volume_bytes);
         if is_kept(&dir)? {

@@ -7,7 +7,7 @@ use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 
 use raftring_member::{Failure, Layout, Member, SHARDS_MAX, inspect, read_log, recover};
-use raftring_testkit::eventually;
+use raftring_testkit::{assert_private, eventually, set_mode};
 
 use super::{LAYOUT, SHARDS, assert_all_have, config, open, try_open, write_to_all};
 use crate::cluster::{Log, Site, Words, together, words};
@@ -156,4 +156,18 @@ fn both_kinds_of_member_log_a_failure_once_and_an_orderly_stop_never() {
         let lines = Vec::from_iter(log.warnings().into_iter().filter(|line| line.contains("has stopped")));
         assert_eq!(lines, Vec::from_iter(end.err().map(|it| format!("the member has stopped: {it}"))));
     }
+}
+
+#[test]
+fn other_users_cannot_read_the_data() {
+    let site = Site::new(1);
+    drop(open(&site, 0));
+    assert!(assert_private(site.dir(0)) > usize::from(SHARDS));
+
+    set_mode(site.dir(0), 0o755);
+    let mut config = config(&site, 0);
+    let log = Log::of(&mut config);
+    drop(try_open(&site, 0, config, LAYOUT).expect("a member"));
+    assert!(assert_private(site.dir(0)) > usize::from(SHARDS));
+    assert!(log.warnings().iter().any(|line| line.contains("was open to all users")));
 }
