@@ -36,7 +36,7 @@ pub enum Cure {
     TryReplica,
     /// Wait, because the cluster ends this state by itself.
     Wait,
-    /// Go on without repeating the call, because nothing is broken.
+    /// Go on without repeating the call.
     GoOn,
     /// Make fewer writes, or keep fewer calls in flight.
     SlowDown,
@@ -133,7 +133,8 @@ pub enum Cure {
         /// The URL of its member.
         url: String,
     },
-    /// [Rebuild](crate::Shard::rebuild) the replicas that have [failed](crate::Problem::FailedReplica) or that differ.
+    /// [Rebuild](crate::Shard::rebuild) the replicas that have [failed](crate::Problem::FailedReplica) or that differ. Without
+    /// shards, their members [rejoin](Self::Rejoin).
     RebuildReplicas,
     /// Decide which of several different replicas is right, and [choose](crate::Shard::choose) it.
     ChooseReplica,

@@ -92,6 +92,12 @@ impl Error {
                 Diagnosis::new("applied_before", "this write was applied before", [Cure::GoOn])
                     .advise("go on with the next number")
             }
+            Self::AnswerWithheld => Diagnosis::new(
+                "answer_withheld",
+                "the write was applied, but its answer is from a replica that differs from the others",
+                [Cure::GoOn, Cure::RebuildReplicas],
+            )
+            .advise("do not repeat the write, and rebuild the replicas that `raftring-ctl status` names"),
             Self::WouldDeadlock => Diagnosis::new("would_deadlock", OWN_THREAD, [Cure::FixProgram])
                 .advise("the call goes on, so wait on another thread"),
         }
@@ -451,6 +457,12 @@ impl Refusal {
                 [Cure::Retry, Cure::ChooseReplica],
             )
             .advise("check again, or choose another replica and rebuild this one, which keeps its state"),
+            Self::DifferentReplica => Diagnosis::new(
+                "different_replica",
+                "the replica differs from the others, and gives no answer",
+                [Cure::TryAnotherMember, Cure::RebuildReplicas],
+            )
+            .advise("call another member, and rebuild the replicas that `raftring-ctl status` names"),
             Self::NeedsFailedReplicas { shard, urls, cause } => Diagnosis::new(
                 "needs_failed_replicas",
                 format!(

@@ -18,7 +18,13 @@ fn io_error() -> Arc<io::Error> {
 }
 
 pub(crate) fn errors() -> Vec<Error> {
-    vec![Error::Refused(Refusal::Busy), Error::Unknown, Error::AppliedBefore, Error::WouldDeadlock]
+    vec![
+        Error::Refused(Refusal::Busy),
+        Error::Unknown,
+        Error::AppliedBefore,
+        Error::WouldDeadlock,
+        Error::AnswerWithheld,
+    ]
 }
 
 pub(crate) fn refusals() -> Vec<Refusal> {
@@ -75,6 +81,7 @@ pub(crate) fn refusals() -> Vec<Refusal> {
         Refusal::MostReplicasFailed(text()),
         Refusal::ReplicaIsDown(text()),
         Refusal::ReplicaIsBehind(text()),
+        Refusal::DifferentReplica,
         Refusal::NeedsFailedReplicas { shard: 7, urls: vec![text()], cause: text() },
     ]
 }

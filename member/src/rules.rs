@@ -366,6 +366,8 @@ pub(crate) enum Rule {
     DoubtedReplicaIsKept,
     /// A rebalance moves no further replica of a shard while its last copy may have a difference that is not found yet.
     RebalanceAwaitsComparison,
+    /// A replica that differs answers no read, no write and no backup from its state.
+    DifferentReplicaGivesNoAnswer,
     /// A replica that differs relays the calls of its member.
     DifferentReplicaRelays,
     /// While replicas differ, no rebuild or removal takes one away unless another one may be copied.

@@ -63,7 +63,7 @@ impl TimedCall {
 
 const fn outcome_of(error: Option<&Error>) -> CallOutcome {
     match error {
-        None | Some(Error::AppliedBefore) => CallOutcome::Ok,
+        None | Some(Error::AppliedBefore | Error::AnswerWithheld) => CallOutcome::Ok,
         Some(Error::Refused(_)) => CallOutcome::Refused,
         Some(Error::Unknown | Error::WouldDeadlock) => CallOutcome::Unknown,
     }

@@ -44,9 +44,7 @@ fn reword(reason: &str, cure: &[Cure], cluster: ClusterKind) -> Option<String> {
 fn is_possible(action: &Cure, cluster: ClusterKind) -> bool {
     match action {
         Cure::RecoverCluster => cluster == ClusterKind::NoShards,
-        Cure::RecoverShard { .. } | Cure::RebuildReplica { .. } | Cure::RebuildReplicas => {
-            cluster != ClusterKind::NoShards
-        }
+        Cure::RecoverShard { .. } | Cure::RebuildReplica { .. } => cluster != ClusterKind::NoShards,
         Cure::CancelRemoval { .. } => cluster != ClusterKind::Everywhere,
         _ => true,
     }

@@ -8,7 +8,7 @@ use std::{mem, thread};
 
 use indicatif::{HumanBytes, ProgressBar, ProgressFinish, ProgressStyle};
 use raftring_member::status_report::Report;
-use raftring_member::{Failure, inspect_backup_shards, verify_backup};
+use raftring_member::{Failure, Refusal, inspect_backup_shards, verify_backup};
 use serde_json::{Value, json};
 use tempfile::NamedTempFile;
 
@@ -41,7 +41,7 @@ struct Plan {
     survey: Survey,
     part: Option<Part>,
     shards: Vec<u16>,
-    /// The shards that have failed, and are left out.
+    /// The shards that have failed or differ at all replicas, and are left out.
     skipped: Vec<u16>,
 }
 
@@ -52,7 +52,6 @@ struct Fetched {
     /// With shards, this is the highest index.
     index: u64,
     bytes: u64,
-    is_different: bool,
 }
 
 pub(crate) fn save(
@@ -88,8 +87,7 @@ fn save_file(
 
     let plan = plan()?;
     let count = plan.survey.view.shard_count().unwrap_or(0);
-    let contents =
-        Contents { name: &plan.survey.view.name, count, shards: &plan.shards, is_different: false };
+    let contents = Contents { name: &plan.survey.view.name, count, shards: &plan.shards };
     destination.check(&contents)?;
     let target = Target::new(Sink::File(&file), given.display().to_string());
     let fetched = plan.fetch(client, &target, &unfinished);
@@ -102,9 +100,9 @@ fn save_file(
 
     let mut locked = unfinished.lock();
     let file = locked.take().and_then(|it| it.file).expect("the file is not taken");
-    destination.replace(file, &Contents { is_different: fetched.is_different, ..contents })?;
+    destination.replace(file, &contents)?;
     drop(locked);
-    plan.record(client, &fetched);
+    plan.record(client);
     let (json, lines) = plan.describe(&given.to_string_lossy(), &fetched);
     out.report_done(&json, &Vec::from_iter(lines.iter().map(String::as_str)));
     Ok(())
@@ -138,14 +136,9 @@ fn stream(
         Ok(fetched)
     });
     let fetched = fetched.map_err(|problem: Problem| problem.at("the output is no whole backup"))?;
-    plan.record(client, &fetched);
+    plan.record(client);
     let (_, lines) = plan.describe("to standard output", &fetched);
     lines.iter().for_each(|line| note(line));
-    if fetched.is_different {
-        return Err(
-            Exit::Unhealthy.because("the output is from a replica that differs: keep your last backup")
-        );
-    }
     Ok(())
 }
 
@@ -159,7 +152,11 @@ impl Plan {
     fn new(client: &Client, part: Option<Part>, skips_failed: bool) -> Result<Self, Problem> {
         let survey = Survey::take(client)?;
         let mut shards = shards_to_save(&survey, part)?;
-        let skipped = take_failed(&survey, &mut shards, skips_failed)?;
+        let mut skipped = Vec::new();
+        for (cause, is_unusable) in UNUSABLE {
+            skipped.extend(take_unusable(&survey, &mut shards, skips_failed, cause, is_unusable)?);
+        }
+        skipped.sort_unstable();
         Ok(Self { survey, part, shards, skipped })
     }
 
@@ -179,10 +176,8 @@ impl Plan {
     }
 
     /// Tells the cluster's history that the backup is saved.
-    fn record(&self, client: &Client, fetched: &Fetched) {
-        let lack = if fetched.is_different {
-            Some("it is from a replica that differs".to_owned())
-        } else if self.skipped.is_empty() {
+    fn record(&self, client: &Client) {
+        let lack = if self.skipped.is_empty() {
             self.part.map(|part| format!("it is only part {part}"))
         } else {
             Some(format!("it lacks these shards: {}", short_list(&self.skipped)))
@@ -200,7 +195,7 @@ impl Plan {
     }
 
     /// Returns the result as JSON, and as lines of text.
-    fn describe(&self, file: &str, Fetched { sources, index, bytes, .. }: &Fetched) -> (Value, Vec<String>) {
+    fn describe(&self, file: &str, Fetched { sources, index, bytes }: &Fetched) -> (Value, Vec<String>) {
         let Self { survey, part, shards, skipped } = self;
         let member =
             sources.iter().max_by_key(|(_, parts)| **parts).map(|(url, _)| url.as_str()).unwrap_or_default();
@@ -238,32 +233,51 @@ impl Plan {
     }
 }
 
-/// Takes out the shards that have failed at half of their members or more, and so can serve no backup.
-fn take_failed(survey: &Survey, shards: &mut Vec<u16>, may_skip: bool) -> Result<Vec<u16>, Problem> {
+/// Tells from the reports of the members whether a shard can serve no backup.
+type IsUnusable = fn(&[&Report], u16) -> bool;
+
+/// Each reason for which a shard can serve no backup, with its words.
+const UNUSABLE: [(&str, IsUnusable); 2] = [
+    ("have failed at most of their members", has_failed),
+    ("differ at each member that responds", differs_everywhere),
+];
+
+/// True if the shard has failed at half of its members or more.
+fn has_failed(reports: &[&Report], shard: u16) -> bool {
+    let failed = reports.iter().filter(|report| report.has_failed(shard)).count();
+    let running = reports.iter().filter(|report| report.has_replica(shard)).count() - failed;
+    let has_leader = |report: &&Report| {
+        !report.has_failed(shard) && report.running_shards().is_some_and(|it| !it.leaderless.contains(&shard))
+    };
+    failed > 0 && failed >= running && !reports.iter().any(has_leader)
+}
+
+fn differs_everywhere(reports: &[&Report], shard: u16) -> bool {
+    let mut running = reports.iter().filter(|it| it.has_replica(shard) && !it.has_failed(shard)).peekable();
+    running.peek().is_some() && running.all(|report| report.differs(Some(shard)))
+}
+
+/// Takes out the shards that can serve no backup for this cause.
+fn take_unusable(
+    survey: &Survey,
+    shards: &mut Vec<u16>,
+    may_skip: bool,
+    cause: &str,
+    is_unusable: IsUnusable,
+) -> Result<Vec<u16>, Problem> {
     let members = survey.members();
     let reports = Vec::from_iter(members.iter().filter_map(|url| Some(survey.find(url).ok()?.1)));
-    let has_failed = |shard: &mut u16| {
-        let failed = reports.iter().filter(|report| report.has_failed(*shard)).count();
-        let running = reports.iter().filter(|report| report.has_replica(*shard)).count() - failed;
-        let has_leader = |report: &&Report| {
-            !report.has_failed(*shard)
-                && report.running_shards().is_some_and(|it| !it.leaderless.contains(shard))
-        };
-        failed > 0 && failed >= running && !reports.iter().any(has_leader)
-    };
-    let failed = Vec::from_iter(shards.extract_if(.., has_failed));
-    if !failed.is_empty() && (!may_skip || shards.is_empty()) {
+    let unusable = Vec::from_iter(shards.extract_if(.., |shard| is_unusable(&reports, *shard)));
+    if !unusable.is_empty() && (!may_skip || shards.is_empty()) {
         let cure = if shards.is_empty() {
             "see `raftring-ctl status`"
         } else {
             "keep your last whole backup, and save the others under another name with `backup NEW_FILE --skip-failed`"
         };
-        let list = short_list(&failed);
-        return Err(Exit::Refused.because(format!(
-            "nothing was saved: these shards have failed at most of their members: {list}; {cure}"
-        )));
+        let list = short_list(&unusable);
+        return Err(Exit::Refused.because(format!("nothing was saved: these shards {cause}: {list}; {cure}")));
     }
-    Ok(failed)
+    Ok(unusable)
 }
 
 fn shards_to_save(survey: &Survey, part: Option<Part>) -> Result<Vec<u16>, Problem> {
@@ -284,12 +298,12 @@ fn fetch_whole(
     close_at_signal: impl Fn(usize, &Operation),
 ) -> Result<Fetched, Problem> {
     at_any_member(client, survey, None, |operation, report| {
+        refuse_different(report, None)?;
         close_at_signal(0, operation);
         let Outcome { index, bytes, .. } =
             operation.run(json!({"call": "backup"})).map_err(Setback::of_snapshot)?;
         target.append(operation, bytes, &progress("downloading", bytes))?;
-        let is_different = warn_if_different(survey, &report.url, None);
-        Ok(Fetched { sources: BTreeMap::from([(report.url.clone(), 1)]), index, bytes, is_different })
+        Ok(Fetched { sources: BTreeMap::from([(report.url.clone(), 1)]), index, bytes })
     })
 }
 
@@ -303,13 +317,13 @@ fn fetch_shards(
 ) -> Result<Fetched, Problem> {
     let (members, fetched) = (Sources::new(client, survey)?, Mutex::<Fetched>::default());
     each_shard("downloading", shards, |worker, shard| {
-        let (member, Outcome { index, bytes, .. }) = members.at_any(shard, |operation| {
+        let (member, Outcome { index, bytes, .. }) = members.at_any(shard, |operation, report| {
+            refuse_different(report, Some(shard))?;
             close_at_signal(worker, operation);
             let outcome = call_shard(operation, "backup", shard)?;
             target.append(operation, outcome.bytes, &ProgressBar::hidden()).map(|()| outcome)
         })?;
         let mut fetched = lock(&fetched);
-        fetched.is_different |= warn_if_different(survey, &member, Some(shard));
         *fetched.sources.entry(member).or_default() += 1;
         (fetched.index, fetched.bytes) = (fetched.index.max(index), fetched.bytes + bytes);
         Ok(())
@@ -317,14 +331,12 @@ fn fetch_shards(
     Ok(mem::take(&mut *lock(&fetched)))
 }
 
-/// A replica that differs is asked last, because a backup of it is still better than none. Returns true for such a replica.
-fn warn_if_different(survey: &Survey, url: &str, shard: Option<u16>) -> bool {
-    let is_different = survey.find(url).is_ok_and(|(_, report)| report.differs(shard));
-    if is_different {
-        let what = shard.map_or_else(|| "the backup".to_owned(), |shard| format!("shard {shard}"));
-        note(&format!("Warning: {what} is from {url}, whose state differs from other replicas."));
+/// A member of release 0.9.0 or earlier would serve the backup of a replica that differs.
+fn refuse_different(report: &Report, shard: Option<u16>) -> Result<(), Setback> {
+    if report.differs(shard) {
+        return Err(Setback::local(Exit::Refused.because(format!("refused: {}", Refusal::DifferentReplica))));
     }
-    is_different
+    Ok(())
 }
 
 /// The progress bar is drawn only if standard error is a terminal.

@@ -155,7 +155,7 @@ fn check_shards(client: &Client, survey: &Survey, shards: &[u16]) -> Result<Vec<
     let verdicts = Mutex::new(BTreeMap::new());
     each_shard("checking", shards, |_, shard| {
         let id = new_id();
-        let verdict = match sources.at_any(shard, |operation| begin(operation, Some(shard), id)) {
+        let verdict = match sources.at_any(shard, |operation, _| begin(operation, Some(shard), id)) {
             Ok(_) => compare(client, survey, Some(shard), id)?,
             Err(problem) if problem.exit == Exit::Unauthorized => return Err(problem),
             Err(problem) => {

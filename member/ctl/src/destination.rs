@@ -1,5 +1,4 @@
-//! The file that `backup` creates or replaces. A backup is never replaced by one that lacks any of its shards, or whose
-//! state may be wrong.
+//! The file that `backup` creates or replaces. A backup is never replaced by one that lacks any of its shards.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File, TryLockError};
@@ -29,8 +28,6 @@ pub(crate) struct Contents<'a> {
     pub(crate) count: u16,
     /// The shards that are saved, in order.
     pub(crate) shards: &'a [u16],
-    /// True if any part of the backup is from a replica that differs from the others.
-    pub(crate) is_different: bool,
 }
 
 pub(crate) struct Destination<'a> {
@@ -83,11 +80,8 @@ impl<'a> Destination<'a> {
 }
 
 impl Contents<'_> {
-    /// Fails with the cause unless the new backup has the right state of all shards in `existing`.
+    /// Fails with the cause unless the new backup has all shards in `existing`.
     fn covers(&self, existing: File) -> Result<(), String> {
-        if self.is_different {
-            return Err("the new backup is from a replica that differs".to_owned());
-        }
         let is_whole = self.shards.len() == usize::from(self.count);
         let mut lacking = BTreeSet::new();
         for listed in list_backup(existing) {

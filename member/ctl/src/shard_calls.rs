@@ -95,7 +95,7 @@ impl<'a> Sources<'a> {
     pub(crate) fn at_any<T>(
         &self,
         shard: u16,
-        attempt: impl Fn(&Operation) -> Result<T, Setback>,
+        attempt: impl Fn(&Operation, &Report) -> Result<T, Setback>,
     ) -> Result<(String, T), Problem> {
         let began = Instant::now();
         let mut problems = BTreeMap::new();
@@ -107,7 +107,7 @@ impl<'a> Sources<'a> {
             members.retain(|(address, _)| !given_up.contains(*address));
             let mut is_full = false;
             for (address, report) in members {
-                let setback = match attempt(&Operation::new(self.client, address, report)?) {
+                let setback = match attempt(&Operation::new(self.client, address, report)?, report) {
                     Ok(done) => return Ok((report.url.clone(), done)),
                     Err(setback) => setback,
                 };

@@ -171,6 +171,8 @@ impl From<Error> for Problem {
                 Self::new(StatusCode::BAD_REQUEST, wording::of_error(&error))
             }
             Error::Refused(_) => Self::new(StatusCode::SERVICE_UNAVAILABLE, wording::of_error(&error)),
+            // The write is applied, so the status must not be that of a refusal, which a client repeats.
+            Error::AnswerWithheld => Self::new(StatusCode::GATEWAY_TIMEOUT, wording::of_error(&error)),
             _ => Self::new(
                 StatusCode::GATEWAY_TIMEOUT,
                 "the outcome is unknown: a write may be applied, now or later",

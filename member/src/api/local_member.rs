@@ -67,8 +67,8 @@ impl<S: StateMachine> LocalMember for Member<S> {
     fn crash_point(&self, dir: PathBuf) -> CrashPoint {
         let point = CrashPoint::default();
         let slot = Arc::clone(&point);
-        // The read is not awaited: later calls are queued after it anyway, and a test may block the state machine meanwhile.
-        drop(self.read_stale(move |_| *lock(&slot) = Synced::take(&dir).ok()));
+        // The job is not awaited: later calls are queued after it anyway, and a test may block the state machine meanwhile.
+        drop(self.between_writes(move || *lock(&slot) = Synced::take(&dir).ok()));
         point
     }
 
@@ -77,7 +77,7 @@ impl<S: StateMachine> LocalMember for Member<S> {
             let control = Arc::clone(control);
             let point = Arc::clone(point);
             let dir = dir.to_owned();
-            let cut = self.read_stale(move |_| {
+            let cut = self.between_writes(move || {
                 control.cancel();
                 Image::after_power_cut(&dir, lock(&point).take())
             });

@@ -11,7 +11,8 @@ use super::arena;
 use super::check::{CheckCall, Checked, DigestCall};
 use crate::apply::checks::Verdict;
 use crate::apply::progress::Progress;
-use crate::apply::work::{Caller, answering};
+use crate::apply::work::{Caller, answering, without_state};
+use crate::group::calls::backups::Wanted;
 use crate::group::calls::reads::Reader;
 use crate::group::calls::waits::Wait;
 use crate::group::membership::conf_change_requests::ConfChangeRequest;
@@ -29,7 +30,8 @@ use crate::{
 ///
 /// Every call works at every member and returns at once, with a [`Pending`] answer. Unless its description says otherwise, a call
 /// waits for the cluster for [`Config::timeout`]. A call that is [refused](Refusal) has had no effect, and will have none. After
-/// [`Error::Unknown`] it may have had its effect, or have it later.
+/// [`Error::Unknown`] it may have had its effect, or have it later. A member whose state has
+/// [diverged](crate::Problem::DifferentReplica) refuses reads, writes and backups with [`Refusal::DifferentReplica`].
 pub struct Member<S: StateMachine>(pub(crate) Arc<Running<S>>);
 
 impl<S: StateMachine> Member<S> {
@@ -160,7 +162,7 @@ impl<S: StateMachine> Member<S> {
     /// # Ok(()) }
     /// ```
     pub fn backup(&self) -> Pending<Backup> {
-        self.ask(None, |reply| Input::Read(Reader::Backup(reply)))
+        self.take_snapshot(Wanted::Bytes)
     }
 
     /// Lets one member with an empty data directory join at this URL, in a cluster with [`Config::require_allow`].
@@ -294,6 +296,18 @@ impl<S: StateMachine> Member<S> {
         }
     }
 
+    pub(super) fn take_snapshot(&self, wanted: Wanted) -> Pending<Backup> {
+        self.ask(None, |reply| Input::Read(Reader::Backup(reply, wanted)))
+    }
+
+    /// Runs `job` on the thread of the state machine, after the writes that this member has answered.
+    pub(super) fn between_writes<R: Send + 'static>(
+        &self,
+        job: impl FnOnce() -> R + Send + 'static,
+    ) -> Pending<R> {
+        self.ask(None, |reply| Input::StaleRead(without_state(reply, job)))
+    }
+
     /// Begins a call that changes nothing.
     fn ask<T>(&self, kind: Option<CallKind>, input: impl FnOnce(Reply<T>) -> Input<S>) -> Pending<T> {
         self.0.call_as(kind, 0, Refusal::Ended.into(), input)
@@ -343,7 +357,8 @@ impl<S: StateMachine> Checked for Member<S> {
 
     fn digest(&self, id: u64) -> DigestCall {
         let progress = Arc::clone(self.0.progress());
-        DigestCall::Reading(self.read(move |_| progress.checks.digests.get(id)))
+        let digest = move || progress.checks.digests.get(id);
+        DigestCall::Reading(self.ask(None, |reply| Input::Read(Reader::State(without_state(reply, digest)))))
     }
 
     fn replica(&self) -> Option<(u64, Arc<Progress>)> {

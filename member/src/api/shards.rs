@@ -15,6 +15,7 @@ use super::arena;
 use super::member::refused;
 use crate::apply::work::answering;
 use crate::error::catching;
+use crate::group::calls::backups::Wanted;
 use crate::group::calls::reads::Reader;
 use crate::group::calls::waits::Wait;
 use crate::group::ports::Input;
@@ -83,6 +84,9 @@ pub struct Shards<S: Sharded>(Arc<RunningShards<S>>);
 /// has had no effect, and will have none. After [`Error::Unknown`](crate::Error::Unknown) it may have had its effect, or have it
 /// later. Writes and queries are refused with [`Refusal::ShardFailed`] while so many replicas have failed that the others are no
 /// majority, and with [`Layout::everywhere`] also while this member's replica has failed.
+///
+/// A member whose replica has [diverged](crate::Problem::DifferentReplica) relays its calls too. They are refused with
+/// [`Refusal::DifferentReplica`] if no replica leads that has not diverged.
 pub struct Shard<S: Sharded> {
     shards: Shards<S>,
     number: u16,
@@ -90,8 +94,8 @@ pub struct Shard<S: Sharded> {
 
 /// This member's replica of a shard, from [`Shard::local`].
 ///
-/// Its calls are never relayed. They are refused with [`Refusal::NoReplica`] once a replica move has taken the replica away, and
-/// with [`Refusal::ShardFailed`] if the replica has failed.
+/// Its calls are never relayed. They are refused with [`Refusal::NoReplica`] once a replica move has taken the replica away,
+/// with [`Refusal::ShardFailed`] if the replica has failed, and with [`Refusal::DifferentReplica`] if it has diverged.
 pub struct Replica<S: Sharded>(Shard<S>);
 
 impl<S: Sharded> Shards<S> {
@@ -545,6 +549,10 @@ impl<S: Sharded> Shard<S> {
         self.shards.0.calls.sender().call(self.number, body, is_query, term)
     }
 
+    fn take_snapshot(&self, wanted: Wanted) -> Pending<Backup> {
+        self.ask(None, |reply| Input::Read(Reader::Backup(reply, wanted)))
+    }
+
     fn ask<T>(&self, kind: Option<CallKind>, input: impl FnOnce(Reply<T>) -> Input<S>) -> Pending<T> {
         self.shards.0.calls.sender().ask(self.number, kind, input)
     }
@@ -587,7 +595,7 @@ impl<S: Sharded> Replica<S> {
     /// # Ok(()) }
     /// ```
     pub fn backup(&self) -> Pending<Backup> {
-        self.0.ask(None, |reply| Input::Read(Reader::Backup(reply)))
+        self.0.take_snapshot(Wanted::Bytes)
     }
 }
 

@@ -1,5 +1,7 @@
 //! Runs the state machine. The applier gets writes, reads and snapshot requests through one queue, so it needs no lock: a read
 //! sees all writes before it, and a snapshot has the state at its index.
+//!
+//! Every read and every answer to a write leaves the state here. So this is where a replica that differs withholds them.
 
 use std::io::BufRead;
 use std::ops::Range;
@@ -30,7 +32,7 @@ use crate::stopwatch::Activity;
 use crate::wire::command::{Command, Kind, SUBMIT_NUMBERS, is_check};
 use crate::wire::pack::{self, PackedWrite};
 use crate::wire::version::check_app_version;
-use crate::{Entry, Error, Failure, FrozenView, Sharded, StateMachine};
+use crate::{Entry, Error, Failure, FrozenView, Refusal, Sharded, StateMachine};
 
 /// One call of `StateMachine::apply_all` ends with the write that reaches this size.
 const BATCH_BYTES_MAX: usize = 4 << 20;
@@ -248,6 +250,9 @@ impl<S: StateMachine> Applier<S> {
                     self.digest_jobs.drain(..).for_each(|job| done(Outcome::Digest(Box::new(job))));
                 }
                 Work::Advance(position) => self.advance(position),
+                Work::Read(read) if self.progress.checks.withholds_answers() => {
+                    read(Err(Refusal::DifferentReplica.into()));
+                }
                 Work::Read(read) => {
                     self.switch_to(Activity::Reading);
                     self.progress.stopwatch.count_read();
@@ -383,7 +388,8 @@ impl<S: StateMachine> Applier<S> {
             (Some(Caller::Write(reply)), Some(original)) if error == Error::AppliedBefore => {
                 // The original may still be in the batch.
                 self.apply_batch()?;
-                reply.send(self.kept_answers.get(original).ok_or(error));
+                let kept = self.kept_answers.get(original).ok_or(error);
+                reply.send(kept.and_then(|answer| unless_withheld(answer, &self.progress)));
             }
             (Some(caller), _) => caller.fail(error),
             (None, _) => {}
@@ -466,7 +472,7 @@ impl<S: StateMachine> Applier<S> {
                 }
             }
             if let Some(reply) = write.reply.take() {
-                reply.send(Ok(answer));
+                reply.send(unless_withheld(answer, &self.progress));
             }
         }
         // An iterator may have work left after its last answer.
@@ -551,6 +557,11 @@ impl<S: StateMachine> Applier<S> {
             }
         }))
     }
+}
+
+/// The result of a write that is applied.
+fn unless_withheld<A>(answer: A, progress: &Progress) -> Result<A, Error> {
+    if progress.checks.withholds_answers() { Err(Error::AnswerWithheld) } else { Ok(answer) }
 }
 
 fn failure_of_restore(error: io::Error) -> Failure {

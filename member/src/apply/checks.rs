@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering::Acquire, Ordering::Release};
 
 use super::digests::Digests;
 use crate::error::lock;
@@ -63,12 +64,40 @@ pub(crate) struct Verdict {
 pub(crate) struct Checks {
     hashes: Mutex<LastHashes>,
     pub(crate) digests: Digests,
+    standing: Mutex<Standing>,
+    /// True while `standing` has a difference. Each answer looks at this copy, which needs no lock.
+    is_different: AtomicBool,
+}
+
+/// What is known about the state of this replica.
+#[derive(Default)]
+struct Standing {
     /// The node persists each change of the marks within a tick.
-    marks: Mutex<StateMarks>,
+    marks: StateMarks,
     /// A difference that this member has found, and that the table does not have yet.
-    suspicion: Mutex<Option<u64>>,
+    suspicion: Option<u64>,
     /// The replicas of this shard that differ according to the table, each with the index of its difference.
-    differences: Mutex<BTreeMap<ReplicaId, u64>>,
+    differences: BTreeMap<ReplicaId, u64>,
+}
+
+impl Standing {
+    fn difference(&self) -> Option<u64> {
+        self.marks.difference.or(self.suspicion).or_else(|| self.inherited_difference())
+    }
+
+    fn inherited_difference(&self) -> Option<u64> {
+        self.difference_of(ReplicaId(self.marks.source?))
+    }
+
+    fn difference_of(&self, replica: ReplicaId) -> Option<u64> {
+        self.differences.get(&replica).copied().filter(|_| Rule::DoubtTravelsWithState.holds())
+    }
+
+    fn change_marks(&mut self, change: impl FnOnce(&mut StateMarks)) {
+        let former = self.marks;
+        change(&mut self.marks);
+        self.marks.revision += u64::from(self.marks != former);
+    }
 }
 
 impl Checks {
@@ -81,34 +110,35 @@ impl Checks {
     }
 
     pub(crate) fn marks(&self) -> StateMarks {
-        *lock(&self.marks)
+        lock(&self.standing).marks
     }
 
     /// Takes over the marks that the log has at a start.
     pub(crate) fn resume(&self, marks: StateMarks) {
-        *lock(&self.marks) = marks;
+        self.change(|standing| standing.marks = marks);
     }
 
     /// The write index at or before which this replica is known to differ.
     pub(crate) fn difference(&self) -> Option<u64> {
-        let suspicion = *lock(&self.suspicion);
-        self.marks().difference.or(suspicion).or_else(|| self.inherited_difference())
+        lock(&self.standing).difference()
+    }
+
+    /// True while nothing from this replica's state may reach a caller.
+    pub(crate) fn withholds_answers(&self) -> bool {
+        self.is_different.load(Acquire) && Rule::DifferentReplicaGivesNoAnswer.holds()
     }
 
     /// The difference of the replica from which this one was copied, if the table has one.
     pub(crate) fn inherited_difference(&self) -> Option<u64> {
-        self.difference_of(ReplicaId(self.marks().source?))
+        lock(&self.standing).inherited_difference()
     }
 
     pub(crate) fn difference_of(&self, replica: ReplicaId) -> Option<u64> {
-        if !Rule::DoubtTravelsWithState.holds() {
-            return None;
-        }
-        lock(&self.differences).get(&replica).copied()
+        lock(&self.standing).difference_of(replica)
     }
 
     pub(crate) fn set_suspicion(&self, index: Option<u64>) {
-        *lock(&self.suspicion) = index;
+        self.change(|standing| standing.suspicion = index);
     }
 
     /// Records the result of a check in a cluster without shards.
@@ -125,18 +155,20 @@ impl Checks {
         differences: BTreeMap<ReplicaId, u64>,
         is_upheld: bool,
     ) {
-        self.change_marks(|marks| {
-            if judged_at > marks.judged_at {
-                marks.judged_at = judged_at;
-                marks.difference = differences.get(&own).copied();
-                if is_upheld {
-                    marks.source = None;
+        self.change(|standing| {
+            standing.change_marks(|marks| {
+                if judged_at > marks.judged_at {
+                    marks.judged_at = judged_at;
+                    marks.difference = differences.get(&own).copied();
+                    if is_upheld {
+                        marks.source = None;
+                    }
                 }
+            });
+            if judged_at == standing.marks.judged_at {
+                standing.differences = differences;
             }
         });
-        if judged_at == self.marks().judged_at {
-            *lock(&self.differences) = differences;
-        }
     }
 
     /// The state is about to become a copy of that of `source`. Only the replicas of a shard compare their answers.
@@ -162,10 +194,13 @@ impl Checks {
     }
 
     fn change_marks(&self, change: impl FnOnce(&mut StateMarks)) {
-        let mut marks = lock(&self.marks);
-        let former = *marks;
-        change(&mut marks);
-        marks.revision += u64::from(*marks != former);
+        self.change(|standing| standing.change_marks(change));
+    }
+
+    fn change(&self, change: impl FnOnce(&mut Standing)) {
+        let mut standing = lock(&self.standing);
+        change(&mut standing);
+        self.is_different.store(standing.difference().is_some(), Release);
     }
 }
 

@@ -23,6 +23,17 @@ pub(crate) fn answering<S, R: Send + 'static>(
     Box::new(move |state| reply.send(state.and_then(read)))
 }
 
+/// Runs `job` in the place of a read. The job gets no state, so it also runs at a replica that differs.
+pub(crate) fn without_state<S, R: Send + 'static>(
+    reply: Reply<R>,
+    job: impl FnOnce() -> R + Send + 'static,
+) -> Read<S> {
+    Box::new(move |state| match state {
+        Ok(_) | Err(Error::Refused(Refusal::DifferentReplica)) => reply.send(Ok(job())),
+        Err(error) => reply.send(Err(error)),
+    })
+}
+
 /// An item in the applier's queue. Every item is as large as the largest variant, so the rare ones are boxed.
 pub(crate) enum Work<S: StateMachine> {
     /// Applies the command of an entry. The callers belong to the command's last calls. Any other calls have timed out, or wait

@@ -31,6 +31,7 @@ mod shards;
 mod single;
 mod stopwatch;
 mod sweeps;
+mod tap;
 mod tcp;
 mod threads;
 mod world;

@@ -9,6 +9,7 @@ use raftring::raft_rs::Member as _;
 use super::Broken;
 use super::cluster::Cluster;
 use super::history::check;
+use super::tap::Tap;
 use super::world::{Event, FOR_EVER, Handled, MS, SECOND, World, mix};
 use crate::apply::applier::Outcome;
 use crate::apply::work::{Report, Work};
@@ -238,8 +239,10 @@ impl<C: Cluster> World<'_, C> {
             lock(&process.meter).note_apply(Duration::from_micros(machine.apply_time));
         }
         let mut outcomes = Vec::new();
+        let tap = Tap::new(&mut process.work[..count], &applier.progress);
         let result = applier.run(process.work.drain(..count), &dir, |outcome| outcomes.push(outcome));
         let result = result.map(|applier| process.applier = Some(applier));
+        tap.finish()?;
         C::after_apply(self, at)?;
         if result.is_err() {
             return Ok(result);

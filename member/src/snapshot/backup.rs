@@ -115,7 +115,8 @@ impl Label {
 /// even stop.
 ///
 /// The bytes come from a snapshot file, whose disk space stays in use until the `Backup` is dropped. Reading blocks. A read fails
-/// if that file is damaged, or if the member's disk fills up meanwhile, so that the member needs the space.
+/// if that file is damaged, if the member needs the space because its disk fills up, or if the replica is found to
+/// [differ](crate::Problem::DifferentReplica) meanwhile.
 pub struct Backup {
     label: Cursor<Vec<u8>>,
     file: VerifyingReader<Box<dyn Read + Send>>,

@@ -84,6 +84,11 @@ impl Command {
         str::from_utf8(&self.data).unwrap_or_default()
     }
 
+    /// True for a single write of the application. A check only looks like one.
+    pub(crate) fn is_write(&self) -> bool {
+        matches!(self.kind(), Kind::Write | Kind::WriteOnce) && !is_check(self.client, &self.data)
+    }
+
     pub(crate) fn is_about_members(&self) -> bool {
         matches!(
             self.kind(),

@@ -104,6 +104,10 @@ pub(crate) struct CallOutcome {
     pub(crate) answer: Vec<u8>,
     #[prost(enumeration = "FinalCause", tag = "3")]
     pub(crate) cause: i32,
+    /// True if the status is `Later` or `AppliedBefore` because the leader's replica differs. Both statuses are also true for a
+    /// member of release 0.9.0, which ignores this field.
+    #[prost(bool, tag = "4")]
+    pub(crate) is_withheld: bool,
 }
 
 /// The outcomes of a request's calls, in order. If there are fewer outcomes than calls, the remaining calls have had no effect.
@@ -172,7 +176,11 @@ mod tests {
             drop((RelayRequest::decode(&changed), RelayResponse::decode(changed.slice(1..))));
         }
 
-        let outcome = CallOutcome { ending: RelayStatus::Answered.into(), answer: b"a".into(), cause: 0 };
+        let outcome = CallOutcome {
+            ending: RelayStatus::Answered.into(),
+            answer: b"a".into(),
+            ..CallOutcome::default()
+        };
         let response = RelayResponse { leader: Route { term: 2, member: 0 }, outcomes: vec![outcome] };
         let bytes = Bytes::from_static(b"\x02\x08\x02\x05\x08\x01\x12\x01a");
         assert_eq!((response.encode(), RelayResponse::decode(bytes.clone())), (bytes, Some(response)));

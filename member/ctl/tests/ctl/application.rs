@@ -69,10 +69,7 @@ fn if_all_replicas_differ_the_operator_chooses_the_one_that_is_copied() {
             member.shards.status().shards?.different.first().copied()
         });
     }
-    assert!(site.expect(0, "backup file").contains("whose state differs"));
-    assert!(
-        site.expect(3, "backup file").contains("is not replaced, because the new backup is from a replica")
-    );
+    assert!(site.expect(3, "backup file").contains("differ at each member that responds: 0"));
     assert!(site.expect(3, &format!("rebuild-replica {} 0", site.url(0))).contains("choose-replica"));
 
     for at in [0, 2] {

@@ -3,6 +3,7 @@
 mod access;
 mod application;
 mod dashboard;
+mod diverged;
 mod faults;
 mod fixtures;
 mod history;

@@ -72,9 +72,15 @@ fn of_two_replicas_that_disagree_none_is_copied_until_one_is_chosen() {
     let [wrong, right] = [0, 1].map(|at| site.url(at));
     assert!(site.expect(3, &format!("rebuild-replica {right} 0 --from {wrong}")).contains("choose-replica"));
 
+    for member in &members {
+        wait_for("the member lists its difference", || {
+            member.shards.status().shards?.different.first().copied()
+        });
+    }
     let backup = site.command("backup -").output().expect("it starts");
-    assert_eq!(backup.status.code(), Some(7));
-    assert!(String::from_utf8_lossy(&backup.stderr).contains("keep your last backup"));
+    assert_eq!(backup.status.code(), Some(3));
+    assert!(String::from_utf8_lossy(&backup.stderr).contains("keep your last whole backup"));
+    assert_eq!(site.json(0, "backup others --skip-failed")["skipped"], json!([0]));
 
     until_done(&site, &format!("choose-replica {right} 0"));
     members.extend(start(&site, 2..3, LAYOUTS[0]));
@@ -151,9 +157,11 @@ fn no_snapshot_replaces_a_replica_that_differs_and_its_state_is_restored() {
     };
     let mut members = restart(1..3);
     wait_for("a write", || members[0].shards.all().next()?.submit("c").wait().ok());
-    for member in &members {
-        wait_for("a snapshot", || member.shards.all().next()?.local()?.backup().wait().ok());
-    }
+    wait_for("a snapshot at both members", || {
+        let taken = site.run(&format!("snapshot --json --endpoints {}", site.url(1))).json();
+        (taken["members"].as_array()?.iter().filter(|member| member["shards"] == 1).count() == 2)
+            .then_some(())
+    });
     members.extend(restart(0..1));
     status_when(&site, |status| advises(status, "no snapshot may replace it"));
 

@@ -34,6 +34,7 @@ pub(crate) async fn execute(shards: &Shards<Store>, command: Command, charge: &C
             }
             Error::Refused(refusal) => format!("ERR {refusal}"),
             Error::AppliedBefore => "UNKNOWN the write was applied once, and its reply is lost".to_owned(),
+            Error::AnswerWithheld => format!("UNKNOWN {error}"),
             _ => "UNKNOWN the write was applied once or not at all: read the key to find out".to_owned(),
         })
     })

@@ -172,6 +172,7 @@ const fn is_local(refusal: &Refusal) -> bool {
             | Refusal::FullDisk
             | Refusal::Leaving
             | Refusal::NoReplica
+            | Refusal::DifferentReplica
             | Refusal::TooFewWitnesses
     )
 }

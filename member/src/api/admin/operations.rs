@@ -20,6 +20,7 @@ use crate::api::check::Checked;
 use crate::api::member::refused;
 use crate::apply::checks::Verdict;
 use crate::error::lock;
+use crate::group::calls::backups::Wanted;
 use crate::shards::control::evidence::OperatorProbe;
 use crate::system::host::spawn;
 use crate::wire::ids::ReplicaId;
@@ -56,7 +57,7 @@ pub(in crate::api) trait ShardOperations: Send + Sync {
     fn suspend_moves(&self, time: Duration) -> Pending<()>;
     fn declare_lost(&self, urls: &[String], probe: Option<OperatorProbe>) -> Pending<()>;
     fn recover(&self, shard: u16, lost: &[String], probe: Option<OperatorProbe>) -> Pending<RecoveredShard>;
-    fn backup(&self, shard: u16) -> Pending<Backup>;
+    fn take_snapshot(&self, shard: u16, wanted: Wanted) -> Pending<Backup>;
     fn rebuild(&self, shard: u16, url: &str, source: Option<&str>) -> Pending<()>;
     fn choose(&self, shard: u16, url: &str) -> Pending<()>;
     fn checked(&self, shard: u16) -> Box<dyn Checked>;
@@ -407,9 +408,12 @@ impl Call {
     }
 
     fn begin<S: StateMachine>(self, Callee { member, shards }: Callee<S>) -> Underway {
-        let backup = |shard: Option<u64>| match shards.as_ref().zip(shard) {
-            Some((shards, shard)) => shards.backup(shard as u16),
-            None => member.backup(),
+        let snapshot = |shard: Option<u64>, wanted| {
+            let pending = match shards.as_ref().zip(shard) {
+                Some((shards, shard)) => shards.take_snapshot(shard as u16, wanted),
+                None => member.take_snapshot(wanted),
+            };
+            Underway::Backup { pending, is_fetched: wanted == Wanted::Bytes }
         };
         let checked = || shards.as_ref().expect("`check` refuses this call without shards");
         match self {
@@ -436,13 +440,13 @@ impl Call {
             Self::Allow(url) => Underway::Change(member.allow(&url)),
             Self::TransferLeadership(url) => Underway::Change(member.transfer_leadership(&url)),
             Self::Move(old, new) => Underway::Change(member.move_member(&old, &new)),
-            Self::Backup(shard) => Underway::Backup { pending: backup(shard), is_fetched: true },
+            Self::Backup(shard) => snapshot(shard, Wanted::Bytes),
             Self::End(..) => {
                 let (reply, pending) = Pending::new(Refusal::Ended.into());
                 let _ = reply.send(Ok(()));
                 Underway::Change(pending)
             }
-            Self::Snapshot(shard) => Underway::Backup { pending: backup(shard), is_fetched: false },
+            Self::Snapshot(shard) => snapshot(shard, Wanted::Snapshot),
         }
     }
 }

@@ -3,12 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Replica, Shard, Shards};
+use super::{Shard, Shards};
 use crate::api::admin::detail::Detail;
 use crate::api::admin::{ShardOperations, shard_detail};
 use crate::api::check::{CheckCall, Checked, DigestCall};
 use crate::apply::checks::Verdict;
 use crate::apply::progress::Progress;
+use crate::apply::work::without_state;
+use crate::group::calls::backups::Wanted;
+use crate::group::calls::reads::Reader;
+use crate::group::ports::Input;
 use crate::shards::control::edits::Edit;
 use crate::shards::control::evidence::OperatorProbe;
 use crate::shards::control::verdicts::Judgment;
@@ -24,7 +28,8 @@ impl<S: Sharded> Checked for Shard<S> {
     fn digest(&self, id: u64) -> DigestCall {
         // A replica that does not run has seen no check.
         let progress = self.replica().map(|(_, progress)| progress).unwrap_or_default();
-        DigestCall::Reading(Replica(self.clone()).read(move |_| progress.checks.digests.get(id)))
+        let digest = move || progress.checks.digests.get(id);
+        DigestCall::Reading(self.ask(None, |reply| Input::Read(Reader::State(without_state(reply, digest)))))
     }
 
     fn replica(&self) -> Option<(u64, Arc<Progress>)> {
@@ -62,8 +67,8 @@ impl<S: Sharded> ShardOperations for Shards<S> {
         self.with_urls(lost, |calls, urls| calls.recover(shard, urls, probe))
     }
 
-    fn backup(&self, shard: u16) -> Pending<Backup> {
-        Replica(self.shard(shard)).backup()
+    fn take_snapshot(&self, shard: u16, wanted: Wanted) -> Pending<Backup> {
+        self.shard(shard).take_snapshot(wanted)
     }
 
     fn rebuild(&self, shard: u16, url: &str, source: Option<&str>) -> Pending<()> {

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use super::backups::Wanted;
 use crate::apply::work::Read;
 use crate::pending::Reply;
 use crate::rules::Rule;
@@ -13,7 +14,7 @@ pub(crate) const RETRY: Duration = Duration::from_millis(200);
 
 pub(crate) enum Reader<S> {
     State(Read<S>),
-    Backup(Reply<Backup>),
+    Backup(Reply<Backup>, Wanted),
     /// The node's own read, after which it has caught up with the leader.
     CatchUp,
 }
@@ -22,7 +23,7 @@ impl<S> Reader<S> {
     pub(crate) fn fail(self, refusal: Refusal) {
         match self {
             Self::State(read) => read(Err(refusal.into())),
-            Self::Backup(reply) => reply.send(Err(refusal.into())),
+            Self::Backup(reply, _) => reply.send(Err(refusal.into())),
             Self::CatchUp => {}
         }
     }
@@ -77,7 +78,7 @@ impl<S> Reads<S> {
 
     pub(crate) fn add(&mut self, read: Reader<S>, deadline: Duration) {
         let request = self.last_request + u64::from(Rule::ReadHasLaterRequest.holds());
-        if matches!(read, Reader::Backup(_)) {
+        if matches!(read, Reader::Backup(..)) {
             self.backup_request = Some(request);
         }
         self.unconfirmed.push_back(WaitingRead { read, awaited: request, deadline });

@@ -11,6 +11,7 @@ use std::time::Duration;
 use raft::eraftpb::Message;
 use raftring::raftpb::{self, MessageType};
 
+use super::backups::Wanted;
 use super::read_rounds::{PublishedState, ReadRounds, round_of};
 use super::reads::{RETRY, Reader, Reads};
 use crate::apply::work::{Read, Work};
@@ -37,7 +38,7 @@ pub(crate) struct SharedReads<S: StateMachine> {
 pub(crate) struct Released<S: StateMachine> {
     /// The reads that must pass the node's executor, because there is no direct queue.
     pub(crate) reads: Vec<Work<S>>,
-    pub(crate) backups: Vec<Reply<Backup>>,
+    pub(crate) backups: Vec<(Reply<Backup>, Wanted)>,
 }
 
 impl<S: StateMachine> Default for Released<S> {
@@ -120,7 +121,7 @@ impl<S: StateMachine> SharedReads<S> {
         for reader in self.reads.take_ready(self.queued) {
             match reader {
                 Reader::State(read) => self.released.reads.push(Work::Read(read)),
-                Reader::Backup(reply) => self.released.backups.push(reply),
+                Reader::Backup(reply, wanted) => self.released.backups.push((reply, wanted)),
                 Reader::CatchUp => {}
             }
         }

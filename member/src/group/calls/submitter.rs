@@ -83,10 +83,18 @@ struct Submission {
     reply: Reply<Vec<u8>>,
     deadline: Duration,
     client: Option<Client>,
-    /// True after an attempt with an unknown outcome.
-    may_be_applied: bool,
+    effect: Effect,
     /// Why the last attempt has failed.
     cause: Refusal,
+}
+
+/// What the failed attempts of a submission have done.
+#[derive(Clone, Copy, Eq, Ord, PartialEq, PartialOrd)]
+enum Effect {
+    None,
+    Unknown,
+    /// The write is applied, and a replica that differs has withheld the answer.
+    Applied,
 }
 
 /// The call for which a submission waits.
@@ -131,7 +139,7 @@ impl Submitter {
                 reply,
                 deadline,
                 client: None,
-                may_be_applied: false,
+                effect: Effect::None,
                 cause,
             };
             state.lanes.entry(shard).or_default().waiting.push_back(submission);
@@ -212,17 +220,26 @@ impl Submitter {
         match result {
             Ok(_) | Err(Error::AppliedBefore) => self.finish(submission, result),
             Err(Error::Unknown | Error::WouldDeadlock) => {
-                submission.may_be_applied |=
-                    submission.client.is_some() && Rule::UnknownAttemptCounts.holds();
+                if submission.client.is_some() && Rule::UnknownAttemptCounts.holds() {
+                    submission.effect = submission.effect.max(Effect::Unknown);
+                }
                 self.pause(submission, Refusal::NoCommit);
+            }
+            // With shards the next attempt is relayed to another replica, which has kept its own answer.
+            Err(Error::AnswerWithheld) => {
+                self.pause(Submission { effect: Effect::Applied, ..submission }, Refusal::DifferentReplica);
+            }
+            // A second such refusal shows that no other replica answers.
+            Err(Error::Refused(cause @ Refusal::DifferentReplica)) if submission.cause != cause => {
+                self.pause(submission, cause);
             }
             Err(Error::Refused(Refusal::UnknownClient)) => {
                 submission.client = None;
                 // Under another client the write could be applied a second time.
-                if submission.may_be_applied {
-                    self.give_up(submission);
-                } else {
+                if submission.effect == Effect::None {
                     self.pause(submission, Refusal::Overloaded);
+                } else {
+                    self.give_up(submission);
                 }
             }
             // A replica that fails or moves away ends its calls, although its member goes on.
@@ -243,7 +260,11 @@ impl Submitter {
     }
 
     fn give_up(&self, submission: Submission) {
-        let error = if submission.may_be_applied { Error::Unknown } else { submission.cause.clone().into() };
+        let error = match submission.effect {
+            Effect::None => submission.cause.clone().into(),
+            Effect::Unknown => Error::Unknown,
+            Effect::Applied => Error::AnswerWithheld,
+        };
         self.finish(submission, Err(error));
     }
 

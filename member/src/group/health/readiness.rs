@@ -31,6 +31,8 @@ pub(crate) enum Unready {
     Behind,
     ReplicasBehind(usize),
     AllReplicasFailed,
+    /// The state differs. With shards, each replica of the member differs or has failed.
+    Different,
 }
 
 impl fmt::Display for Unready {
@@ -41,6 +43,10 @@ impl fmt::Display for Unready {
             Self::Behind => f.write_str("the member is catching up"),
             Self::ReplicasBehind(count) => write!(f, "{count} of the member's replicas are catching up"),
             Self::AllReplicasFailed => f.write_str("all of the member's replicas have failed: see its log"),
+            Self::Different => f.write_str(
+                "the member's state differs from the others, and gives no answer: rebuild the replicas that \
+                 `raftring-ctl status` names",
+            ),
         }
     }
 }

@@ -21,14 +21,12 @@ use crate::group::warnings::Warning;
 use crate::limits::{ELECTION_TICKS, limits};
 use crate::rules::{Rule, mutant};
 use crate::wire::batch::{Batch, unreadable_batch};
-use crate::wire::command::{Command, Kind, is_check};
+use crate::wire::command::{Command, Kind};
 use crate::wire::version::PROTOCOL_OF_PACKS;
 use crate::{Refusal, StateMachine};
 
 fn frees_space<S: StateMachine>(executor: &dyn Executor<S>, command: &Command) -> bool {
-    matches!(command.kind(), Kind::Write | Kind::WriteOnce)
-        && !is_check(command.client, &command.data)
-        && executor.frees_space(&command.data)
+    command.is_write() && executor.frees_space(&command.data)
 }
 
 impl<S: StateMachine> Node<S> {
@@ -72,6 +70,10 @@ impl<S: StateMachine> Node<S> {
 
     /// Appends the commands that no leader has, or forwards them to the leader.
     pub(super) fn propose_writes(&mut self) {
+        // The applier would withhold the answers. A write that no leader has can still be refused, and go to another replica.
+        if self.state.progress.checks.withholds_answers() {
+            self.writes.refuse_unless(|command| !command.is_write(), &Refusal::DifferentReplica);
+        }
         let term = self.state.raft.raft.term;
         let leader = self.state.raft.raft.leader_id;
         mutant!(LossIsCertain, { _ = self.writes.reach_term(term) });
@@ -209,8 +211,8 @@ impl<S: StateMachine> Node<S> {
         if !released.reads.is_empty() {
             self.executor.queue_work(released.reads);
         }
-        for reply in released.backups {
-            self.snapshots.add_backup(&self.state, reply);
+        for (reply, wanted) in released.backups {
+            self.snapshots.add_backup(&self.state, reply, wanted);
         }
     }
 

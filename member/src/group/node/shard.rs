@@ -78,11 +78,6 @@ impl<S: StateMachine> Node<S> {
         is_applied.then(|| (self.state.applied, self.state.progress.time()))
     }
 
-    /// True if this replica is known to differ from the others.
-    pub(crate) fn differs(&self) -> bool {
-        self.state.log().is_different()
-    }
-
     /// True if a write waits whose place in the log is not decided.
     pub(crate) fn has_writes(&self) -> bool {
         !self.writes.is_empty()

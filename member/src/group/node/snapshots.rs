@@ -10,7 +10,7 @@ use raftring::raft_rs::{self, SnapshotOutcome};
 use crate::apply::progress::Position;
 use crate::apply::saving::FREEZE_COPY;
 use crate::apply::work::{Report, WithFile, Work};
-use crate::group::calls::backups::Backups;
+use crate::group::calls::backups::{Backups, Wanted};
 use crate::group::health::state_watch::HANG_TIME;
 use crate::group::ports::{Executor, OwnDisk};
 use crate::group::raft_state::RaftState;
@@ -57,8 +57,8 @@ impl Snapshots {
     }
 
     /// Adds a backup whose read index is confirmed.
-    pub(super) fn add_backup(&mut self, state: &RaftState, reply: Reply<Backup>) {
-        self.backups.add(reply, state.applied.index);
+    pub(super) fn add_backup(&mut self, state: &RaftState, reply: Reply<Backup>, wanted: Wanted) {
+        self.backups.add(reply, wanted, state.applied.index);
     }
 
     /// The state machine hangs, so the callers should ask another member.
@@ -114,6 +114,7 @@ impl Snapshots {
         executor: &mut dyn Executor<S>,
         work: &mut Vec<Work<S>>,
     ) {
+        self.backups.refuse_if_withheld(&state.progress);
         if self.checkpoints.await_applier(state) {
             work.push(Work::Notify);
         }
@@ -178,7 +179,7 @@ impl Snapshots {
             self.backups.retry();
             return;
         }
-        self.backups.answer(identity, &checkpoint, || executor.open_snapshot(index));
+        self.backups.answer(identity, &checkpoint, &state.progress, || executor.open_snapshot(index));
         state.raft.mut_store().set_checkpoint(&checkpoint);
         self.truncate_log(state, executor, MemberBase { identity: identity.clone(), checkpoint }, mark);
         // The transfers begin now, because the file must be open before the next checkpoint can remove it.

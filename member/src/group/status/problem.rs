@@ -83,9 +83,9 @@ pub enum Problem {
         cause: String,
     },
     /// A replica has given other answers than the other replicas, or had another [digest](crate::StateMachine::digest). It is
-    /// never copied, gives up its leadership, and with shards relays its calls. The problem outlasts restarts: it is listed until a
-    /// check finds no difference, or the replica is rebuilt or [chosen](crate::Shard::choose). At most eight are listed for one
-    /// member.
+    /// never copied, gives no answer, gives up its leadership, and with shards relays its calls. The problem outlasts restarts: it is
+    /// listed until a check finds no difference, or the replica is rebuilt or [chosen](crate::Shard::choose). At most eight are
+    /// listed for one member.
     DifferentReplica {
         /// The number of its shard, or `None` without shards.
         shard: Option<u16>,

@@ -187,6 +187,7 @@ impl View {
     pub(crate) fn unready(&self) -> Option<Unready> {
         match self.readiness {
             _ if self.is_hung => Some(Unready::Hung),
+            _ if self.progress.checks.withholds_answers() => Some(Unready::Different),
             Readiness::Leaderless => Some(Unready::NoLeader),
             Readiness::Behind => Some(Unready::Behind),
             Readiness::CaughtUp => self.unready_shards,

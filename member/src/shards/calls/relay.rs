@@ -40,7 +40,7 @@ use crate::pending::Reply;
 use crate::rules::Rule;
 use crate::shards::health::member_reports::MemberReports;
 use crate::wire::batch::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX};
-use crate::wire::command::{Command, Kind};
+use crate::wire::command::{Command, Kind, is_check};
 use crate::wire::relay::{CallOutcome, FinalCause, RelayResponse, RelayStatus, RelayedCall, Route};
 use crate::{Error, Refusal, Sharded};
 
@@ -121,6 +121,10 @@ impl ShardCall {
             None => Command { app_version, ..Command::new(Kind::Write, data) },
         };
         Input::Command(command, term, Caller::Write(reply))
+    }
+
+    pub(super) fn is_check(&self) -> bool {
+        self.body.client.is_some_and(|client| is_check(client, &self.body.data))
     }
 
     pub(crate) fn refuse(self, refusal: Refusal) {
@@ -287,7 +291,7 @@ impl CallQueue {
         let first_retried = outcomes.get(decided).map(CallOutcome::ending);
         self.obstacle = match first_retried {
             Some(RelayStatus::LeaderIsBehind) => Some(Refusal::LeaderBehind),
-            Some(RelayStatus::Later) => None,
+            Some(RelayStatus::Later) => outcomes[decided].is_withheld.then_some(Refusal::DifferentReplica),
             _ => (decided > 0).then_some(Refusal::Overloaded),
         };
         outcomes.truncate(decided);
@@ -374,6 +378,7 @@ fn result_of(outcome: CallOutcome) -> Result<Vec<u8>, Error> {
     Err(match outcome.ending() {
         RelayStatus::Answered => return Ok(outcome.answer),
         RelayStatus::Unknown => Error::Unknown,
+        RelayStatus::AppliedBefore if outcome.is_withheld => Error::AnswerWithheld,
         RelayStatus::AppliedBefore => Error::AppliedBefore,
         RelayStatus::UnknownClient => Refusal::UnknownClient.into(),
         RelayStatus::OldNumber => Refusal::OldNumber.into(),
@@ -383,6 +388,7 @@ fn result_of(outcome: CallOutcome) -> Result<Vec<u8>, Error> {
             FinalCause::ShardIsFull => Refusal::ShardIsFull.into(),
             FinalCause::Overloaded => Refusal::Overloaded.into(),
         },
+        RelayStatus::Later if outcome.is_withheld => Refusal::DifferentReplica.into(),
         RelayStatus::Again | RelayStatus::Later => Refusal::NoLeader.into(),
     })
 }

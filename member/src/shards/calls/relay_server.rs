@@ -225,9 +225,11 @@ fn outcome(ending: RelayStatus) -> CallOutcome {
 fn outcome_of(error: &Error) -> CallOutcome {
     let refused_for_good =
         |cause: FinalCause| CallOutcome { cause: cause.into(), ..outcome(RelayStatus::LeaderIsBehind) };
+    let withheld = |ending| CallOutcome { is_withheld: true, ..outcome(ending) };
     let refusal = match error {
         Error::Unknown | Error::WouldDeadlock => return outcome(RelayStatus::Unknown),
         Error::AppliedBefore => return outcome(RelayStatus::AppliedBefore),
+        Error::AnswerWithheld => return withheld(RelayStatus::AppliedBefore),
         Error::Refused(refusal) => refusal,
     };
     match refusal {
@@ -235,6 +237,8 @@ fn outcome_of(error: &Error) -> CallOutcome {
         Refusal::OldNumber => outcome(RelayStatus::OldNumber),
         Refusal::Panicked => outcome(RelayStatus::Panicked),
         Refusal::Deposed => outcome(RelayStatus::Again),
+        // A leader that differs transfers its leadership if it can, so the call waits for a successor.
+        Refusal::DifferentReplica => withheld(RelayStatus::Later),
         Refusal::ShardIsFull | Refusal::FullDisk => refused_for_good(FinalCause::ShardIsFull),
         Refusal::Overloaded => refused_for_good(FinalCause::Overloaded),
         Refusal::Behind | Refusal::Busy | Refusal::SlowDisk | Refusal::Snapshot(_) => {

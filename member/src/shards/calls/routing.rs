@@ -46,7 +46,11 @@ impl CallRouting {
         let may_pass = |replica: &RunningReplica<S>| {
             if call.is_query { replica.has_query_time() } else { !self.relay.has_writes() }
         };
-        if let Some(replica) = replica.filter(|replica| replica.takes_calls() && may_pass(replica)) {
+        // A check needs no answer from the state. It must not wait behind writes that no replica will answer.
+        let takes = |replica: &&RunningReplica<S>| {
+            call.is_check() && replica.serves() || replica.takes_calls() && may_pass(replica)
+        };
+        if let Some(replica) = replica.filter(takes) {
             return Some(replica.input_of(call));
         }
         if context.is_stopping() {

@@ -6,10 +6,10 @@
 //! - sends no snapshot, which its [log](crate::group::storage::log) sees to, and gives up its leadership;
 //! - passes its difference on to its [copies](crate::apply::checks::Checks::inherited_difference), whenever they arrive;
 //! - has no say in a comparison;
-//! - relays the calls of its member.
+//! - gives no answer from its state, which its [applier](crate::apply::applier) sees to, and relays the calls of its member.
 //!
-//! Every other replica that runs and keeps up is a *source*. A shard without a source serves, but is not repaired until an operator
-//! has chosen one.
+//! Every other replica that runs and keeps up is a *source*. A shard without a source is not repaired until an operator has chosen
+//! one.
 
 use crate::apply::checks::Verdict;
 use crate::rules::Rule;

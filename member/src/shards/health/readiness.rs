@@ -1,7 +1,7 @@
 //! Whether the replicas of this member are ready.
 //!
-//! A replica that is moving here does not count, and neither does one whose shard has no leader. Nor does a failed one beside others
-//! that run: a write that panics would otherwise take all members out of service.
+//! A replica that is moving here does not count, and neither does one whose shard has no leader. Nor does one that has failed or
+//! differs, beside others that serve: a bug in one shard would otherwise take all members out of service.
 //!
 //! A member that has lost its disk returns as a new member, without replicas. The shards that it had are then short of a replica, and
 //! the stop of a second member would take their majorities. So after such a start the member waits for the repair.
@@ -32,6 +32,7 @@ impl ReplicaReadiness {
 
         let mut assigned = 0;
         let mut failed = 0;
+        let mut different = 0;
         for (shard, row) in (0..).zip(&table.shards) {
             let placed = row.replicas.iter().find(|replica| replica.home == own_id);
             let Some(placed) = placed.filter(|_| row.joining_home() != Some(own_id)) else { continue };
@@ -40,6 +41,7 @@ impl ReplicaReadiness {
             match info.running().filter(|(id, _)| *id == placed.id) {
                 None if info.has_failed() => failed += 1,
                 Some((_, view)) if view.has_hung(now.elapsed) => return Some(Unready::Hung),
+                Some((_, view)) if view.progress.checks.withholds_answers() => different += 1,
                 Some((_, view)) if view.readiness == Readiness::Leaderless => {}
                 Some((_, view)) if view.readiness == Readiness::CaughtUp && info.votes() => {}
                 _ => behind += 1,
@@ -47,6 +49,9 @@ impl ReplicaReadiness {
         }
         if failed > 0 && failed == assigned {
             return Some(Unready::AllReplicasFailed);
+        }
+        if different > 0 && failed + different == assigned {
+            return Some(Unready::Different);
         }
         (behind > 0).then_some(Unready::ReplicasBehind(behind))
     }

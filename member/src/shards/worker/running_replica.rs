@@ -49,8 +49,6 @@ pub(crate) struct RunningReplica<S: Sharded> {
     serves: bool,
     /// False after a start, until the member has learned the [time for queries](crate::shards::health::cluster_clock).
     has_query_time: bool,
-    /// True if this replica differs, and a leader that does not could answer its calls.
-    defers_to_leader: bool,
     /// How many received snapshots wait for the thread of the own logs to examine their files.
     unexamined_snapshots: usize,
     relay_server: RelayServer,
@@ -87,7 +85,6 @@ impl<S: Sharded> RunningReplica<S> {
             share: BudgetShare::default(),
             serves: !context.config().is_spread(),
             has_query_time: false,
-            defers_to_leader: node.differs() && Rule::DifferentReplicaRelays.holds(),
             node,
             unexamined_snapshots: 0,
             relay_server: RelayServer::new(context.registry().relayed_calls()),
@@ -134,8 +131,14 @@ impl<S: Sharded> RunningReplica<S> {
 
     // What the routing of calls asks.
 
-    pub(crate) const fn takes_calls(&self) -> bool {
-        self.serves && !self.defers_to_leader
+    pub(crate) const fn serves(&self) -> bool {
+        self.serves
+    }
+
+    /// A replica that differs takes no call even while it leads. The relay keeps such a call until another replica leads.
+    pub(crate) fn takes_calls(&self) -> bool {
+        let relays = self.progress.checks.withholds_answers() && Rule::DifferentReplicaRelays.holds();
+        self.serves && !relays
     }
 
     pub(crate) const fn has_query_time(&self) -> bool {
@@ -351,10 +354,6 @@ impl<S: Sharded> RunningReplica<S> {
             self.serves || leader != ReplicaId(INVALID_ID) || !Rule::CallsAwaitLeader.holds();
         self.serves = !context.config().is_spread() || has_heard_of_leader && self.node.takes_calls();
         self.has_query_time = query_time.is_some();
-        self.defers_to_leader = self.node.differs()
-            && leader != self.id
-            && context.table().row(self.shard).is_none_or(|row| !row.differs(leader))
-            && Rule::DifferentReplicaRelays.holds();
         Ok(())
     }
 

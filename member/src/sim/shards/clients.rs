@@ -5,6 +5,7 @@ use std::mem;
 use super::World;
 use super::state::{is_flawed_answer, number_in};
 use crate::apply::work::Caller;
+use crate::group::calls::backups::Wanted;
 use crate::group::calls::reads::Reader;
 use crate::group::ports::Input;
 use crate::sim::Broken;
@@ -44,7 +45,7 @@ pub(super) struct FailedCall {
 pub(super) struct EarlyAnswer {
     shard: u16,
     id: u64,
-    /// `None` if the answer was "applied before".
+    /// `None` if the caller has only learned that the write is applied.
     position: Option<usize>,
 }
 
@@ -171,8 +172,9 @@ impl World<'_> {
 
     /// The backup fails if the shards of this machine do not run.
     pub(super) fn back_up(&mut self, at: usize, shard: u16) -> Pending<Backup> {
-        let backup = self
-            .call_at(at, |calls| calls.sender().ask(shard, None, |reply| Input::Read(Reader::Backup(reply))));
+        let backup = self.call_at(at, |calls| {
+            calls.sender().ask(shard, None, |reply| Input::Read(Reader::Backup(reply, Wanted::Bytes)))
+        });
         backup.unwrap_or_else(|| begin().1)
     }
 
@@ -221,7 +223,10 @@ impl World<'_> {
                 served[0] = id;
                 self.counts.writes += 1;
             }
-            (CallKind::Submit, answer @ (Ok(_) | Err(Error::AppliedBefore))) => {
+            (CallKind::Write, Err(Error::AnswerWithheld)) => {
+                cluster.early_answers.push(EarlyAnswer { shard, id, position: None });
+            }
+            (CallKind::Submit, answer @ (Ok(_) | Err(Error::AppliedBefore | Error::AnswerWithheld))) => {
                 cluster.early_answers.push(EarlyAnswer { shard, id, position: answer.ok() });
                 self.counts.submits += 1;
             }
@@ -231,7 +236,7 @@ impl World<'_> {
                 served[1] = id;
                 self.counts.reads += 1;
             }
-            (CallKind::WriteOnce, answer @ (Ok(_) | Err(Error::AppliedBefore))) => {
+            (CallKind::WriteOnce, answer @ (Ok(_) | Err(Error::AppliedBefore | Error::AnswerWithheld))) => {
                 self.counts.repetitions += u64::from(answer.is_err());
                 cluster.early_answers.push(EarlyAnswer { shard, id, position: answer.ok() });
                 cluster.repeater.write.take_if(|(_, open)| *open == id);

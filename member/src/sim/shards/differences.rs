@@ -10,7 +10,8 @@ use crate::sim::faults::End;
 use crate::sim::history::check;
 use crate::sim::world::SECOND;
 use crate::wire::ids::MemberId;
-use crate::{Problem, Refusal};
+use crate::wire::relay::RelayedCall;
+use crate::{Failure, Problem, Refusal};
 
 const LAYOUTS: [Shape; 2] = [Shape::EVERYWHERE, Shape::SPREAD];
 
@@ -96,6 +97,37 @@ fn the_member_of_a_replica_that_differs_gives_right_answers() {
     }
 }
 
+#[test]
+#[ignore = "long"]
+fn a_shard_whose_replicas_all_differ_refuses_calls_at_each_member_until_the_operator_has_chosen() {
+    for shape in LAYOUTS {
+        assert_needs(&[Rule::DifferentReplicaGivesNoAnswer], shape, |world| {
+            let [wrong, right, stopped] = world.homes_of(0)[..] else {
+                return Err("not three replicas".into());
+            };
+            world.hold_moves(stopped)?;
+            world.switch_off(stopped);
+            world.machines[wrong].app.differs = Some(0);
+            world.poll_until(|world| named(world).len() == 2)?;
+            world.run_for(SECOND)?;
+            for at in Vec::from_iter(world.members().map(|(at, _)| at)) {
+                let call =
+                    world.call_at(at, |calls| calls.sender().call(0, RelayedCall::default(), true, None));
+                let error = world.error_of(call)?;
+                check(error == Some(Refusal::DifferentReplica.into()), || format!("at {at}: {error:?}"))?;
+            }
+
+            let url = world.url(right);
+            let choice = world
+                .call_until_answered(|world| world.call_at(right, |calls| calls.choose(0, url.clone())))?;
+            choice.map_err(|error| error.to_string())?;
+            world.cluster.flawed_answers.clear();
+            world.run_until_served()?;
+            check(world.cluster.flawed_answers.is_empty(), || format!("{:?}", world.cluster.flawed_answers))
+        });
+    }
+}
+
 /// The sender and the receiver each refuse the copy here. A case without shards notices `DifferentReplicaIsNoSource` alone.
 #[test]
 #[ignore = "long"]
@@ -132,9 +164,9 @@ fn a_replica_that_could_never_lead_is_not_chosen() {
     assert_needs(&[], Shape::EVERYWHERE, |world| {
         let [wrong, right, behind] = world.homes_of(0)[..] else { return Err("not three replicas".into()) };
         world.switch_off(behind);
+        world.run_for(20 * SECOND)?;
         world.machines[wrong].app.differs = Some(0);
         world.poll_until(|world| named(world).len() == 2)?;
-        world.run_for(20 * SECOND)?;
         world.switch_on(behind);
         world.run_for(5 * SECOND)?;
 
@@ -143,6 +175,24 @@ fn a_replica_that_could_never_lead_is_not_chosen() {
             world.call_until_answered(|world| world.call_at(right, |calls| calls.choose(0, url.clone())))?;
         check(answer == Err(Refusal::ReplicaIsBehind(url).into()), || format!("{answer:?}"))?;
         world.follow_cures()
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn no_snapshot_replaces_a_replica_that_has_missed_the_choice_of_another_one() {
+    assert_needs(&[Rule::DifferentStateIsNotReplaced], Shape::EVERYWHERE, |world| {
+        let [chosen, _, behind] = world.homes_of(0)[..] else { return Err("not three replicas".into()) };
+        world.switch_off(behind);
+        let url = world.url(chosen);
+        let choice =
+            world.call_until_answered(|world| world.call_at(chosen, |calls| calls.choose(0, url.clone())))?;
+        choice.map_err(|error| error.to_string())?;
+        world.run_for(20 * SECOND)?;
+        world.switch_on(behind);
+        world.run_for(5 * SECOND)?;
+        let is_spared = |problem: &Problem| matches!(problem, Problem::FailedReplica { cause, .. } if *cause == Failure::DifferentAndBehind.reason());
+        check(world.problems().iter().any(is_spared), || format!("{:?}", world.problems()))
     });
 }
 

@@ -32,6 +32,7 @@ use crate::shards::worker::state_tasks::open_state;
 use crate::shards::worker::traffic::{ShardEvent, WorkerInput};
 use crate::shards::worker::turns::Worker;
 use crate::sim::history::{History, List, Step, check};
+use crate::sim::tap::Tap;
 use crate::sim::threads::{GroupThread, fix_election_timeout};
 use crate::sim::world::{Event, Handled, MS, SECOND, mix};
 use crate::sim::{Broken, SimDir};
@@ -446,7 +447,7 @@ impl World<'_> {
         let (Some(mut applier), Some(queue)) = (state.task.take(), &mut state.queue) else {
             return Ok(Ok(()));
         };
-        let work = state.batch.take().unwrap_or_else(|| queue.take_work());
+        let mut work = state.batch.take().unwrap_or_else(|| queue.take_work());
         self.history_of(at, shard).entries(&work)?;
         // The task has waited for its first query, and the next task waits for the others.
         let machine = &mut self.machines[at];
@@ -468,7 +469,10 @@ impl World<'_> {
         let state = self.state(at, shard);
         let mut outcomes = Vec::new();
         applier.state.0.fails = fails;
-        *applier = match applier.run(work, &state.dir, |outcome| outcomes.push(outcome)) {
+        let tap = Tap::new(&mut work, &applier.progress);
+        let result = applier.run(work, &state.dir, |outcome| outcomes.push(outcome));
+        tap.finish()?;
+        *applier = match result {
             Ok(applier) => applier,
             Err(failure) => return Ok(Err(failure)),
         };

@@ -340,13 +340,10 @@ fn the_right_state_outlasts_any_verdict_and_choice() {
     assert_each_seed_passes(run);
 }
 
-/// Each rule with a seed that notices it. The unit tests of verdicts notice a further one.
-const RULES: [(Rule, u64); 4] = [
-    (Rule::DifferentStateIsNotReplaced, 27),
-    (Rule::CopyIsNoEvidence, 18),
-    (Rule::SourceSharesDoubt, 650),
-    (Rule::DoubtedReplicaIsKept, 6),
-];
+/// Each rule with a seed that notices it. The unit tests of verdicts and the cases of [`differences`](super::differences) notice further
+/// ones.
+const RULES: [(Rule, u64); 3] =
+    [(Rule::CopyIsNoEvidence, 18), (Rule::SourceSharesDoubt, 650), (Rule::DoubtedReplicaIsKept, 6)];
 
 #[test]
 #[ignore = "long"]

@@ -4,6 +4,7 @@ use raft::StateRole;
 
 use super::{MACHINES, Process, ReadAtOnce, World};
 use crate::apply::work::Caller;
+use crate::group::calls::backups::Wanted;
 use crate::group::calls::reads::Reader;
 use crate::group::calls::waits::Wait;
 use crate::group::membership::conf_change_requests::ConfChangeRequest;
@@ -51,7 +52,11 @@ impl World<'_> {
         self.run_job(at);
         if self.cluster.takes_backups && self.random(40) == 0 {
             let (reply, pending) = begin();
-            self.begin(at, Input::Read(Reader::Backup(reply)), Call::Backup(self.history.seen, pending));
+            self.begin(
+                at,
+                Input::Read(Reader::Backup(reply, Wanted::Bytes)),
+                Call::Backup(self.history.seen, pending),
+            );
         }
         match self.random(5) {
             0 | 1 => {
@@ -185,6 +190,7 @@ impl World<'_> {
                     self.machines[at].app.refusals.push(refusal);
                     self.history.refused(*id)
                 }
+                Err(Error::AnswerWithheld) => self.history.applied_before(*id),
                 Err(_) => {
                     self.counts.unknown += 1;
                     Ok(())
@@ -227,7 +233,7 @@ impl World<'_> {
             Call::WriteOnce(id, number, pending) => {
                 let checked = match poll(pending)? {
                     Ok(position) => self.acknowledged(*id, position),
-                    Err(Error::AppliedBefore) => {
+                    Err(Error::AppliedBefore | Error::AnswerWithheld) => {
                         self.counts.repetitions += 1;
                         self.history.applied_before(*id)
                     }

@@ -1,8 +1,13 @@
 //! A member whose state a check has found to differ.
 
+use std::io::Read as _;
+
 use super::scenarios::{assert_needs, with_cluster};
 use super::{MACHINES, World};
-use crate::Problem;
+use crate::apply::work::{Caller, answering};
+use crate::group::calls::backups::Wanted;
+use crate::group::calls::reads::Reader;
+use crate::group::health::readiness::Unready;
 use crate::group::ports::Input;
 use crate::rules::Rule;
 use crate::sim::Broken;
@@ -11,6 +16,8 @@ use crate::sim::faults::End;
 use crate::sim::history::check;
 use crate::sim::operator::begin;
 use crate::sim::world::SECOND;
+use crate::wire::command::{Command, Kind};
+use crate::{Backup, Error, Pending, Problem, Refusal};
 
 fn judge(world: &mut World<'_>, at: usize, difference: Option<u64>) -> Result<(), Broken> {
     let (reply, call) = begin();
@@ -90,4 +97,67 @@ fn copy_a_leader_that_differs(seed: u64) -> Result<(), Broken> {
 #[test]
 fn a_copy_differs_once_its_source_does_and_an_initial_member_is_no_copy() {
     assert_needs(Rule::DoubtTravelsWithState, "is trusted", copy_a_leader_that_differs);
+}
+
+/// A write, a linearizable read, a stale read and a backup.
+struct Calls(Pending<usize>, [Pending<()>; 2], Pending<Backup>);
+
+impl Calls {
+    fn begin(world: &mut World<'_>, at: usize) -> Self {
+        let command = Command::new(Kind::Write, world.next_number().to_le_bytes().to_vec());
+        let (reply, write) = begin();
+        world.input(at, Input::Command(command, None, Caller::Write(reply)));
+        let (reply, read) = begin();
+        world.input(at, Input::Read(Reader::State(answering(reply, |_| ()))));
+        let (reply, stale_read) = begin();
+        world.input(at, Input::StaleRead(answering(reply, |_| ())));
+        let (reply, backup) = begin();
+        world.input(at, Input::Read(Reader::Backup(reply, Wanted::Bytes)));
+        Self(write, [read, stale_read], backup)
+    }
+
+    fn expect(
+        self,
+        world: &mut World<'_>,
+        of_write: Option<Error>,
+        of_others: Option<Error>,
+    ) -> Result<(), Broken> {
+        let Self(write, reads, backup) = self;
+        let mut errors = vec![world.answer_of(write)?.err(), world.answer_of(backup)?.err()];
+        for read in reads {
+            errors.push(world.answer_of(read)?.err());
+        }
+        check(errors[0] == of_write && errors[1..].iter().all(|it| *it == of_others), || {
+            format!("{errors:?}")
+        })
+    }
+}
+
+/// The verdict arrives while calls wait for the state machine, and while a backup is being read.
+fn call_a_member_that_differs(seed: u64) -> Result<(), Broken> {
+    let mut counts = Counts::default();
+    let mut world = World::calm(seed, 1 << 20, &mut counts);
+    world.run_until(|world| world.settled_voters() == MACHINES)?;
+    world.run_for(2 * SECOND)?;
+    let at = (world.leader().ok_or("no leader")? + seed as usize % 2) % MACHINES;
+    let Calls(.., backup) = Calls::begin(&mut world, at);
+    let mut backup = world.answer_of(backup)?.map_err(|error| error.to_string())?;
+
+    world.machines[at].applier_until = world.now + SECOND;
+    let waiting = Calls::begin(&mut world, at);
+    world.run_for(SECOND / 2)?;
+    judge(&mut world, at, Some(1))?;
+    let refused = Some(Error::from(Refusal::DifferentReplica));
+    waiting.expect(&mut world, Some(Error::AnswerWithheld), refused.clone())?;
+    check(backup.read_to_end(&mut Vec::new()).is_err(), || "the backup goes on".into())?;
+    Calls::begin(&mut world, at).expect(&mut world, refused.clone(), refused)?;
+    check(world.process(at).view().unready() == Some(Unready::Different), || "it is ready".into())?;
+
+    judge(&mut world, at, None)?;
+    Calls::begin(&mut world, at).expect(&mut world, None, None)
+}
+
+#[test]
+fn a_member_that_differs_gives_no_answer_until_a_check_finds_it_equal() {
+    assert_needs(Rule::DifferentReplicaGivesNoAnswer, "that differs answers", call_a_member_that_differs);
 }

@@ -4,6 +4,7 @@ use raftring::raft_rs::Member as _;
 
 use super::scenarios::with_cluster;
 use super::{FAULTS_END, MACHINES, Process, World};
+use crate::group::calls::backups::Wanted;
 use crate::group::calls::reads::Reader;
 use crate::group::membership::conf_change_requests::ConfChangeRequest;
 use crate::group::ports::Input;
@@ -52,7 +53,7 @@ impl World<'_> {
 
     pub(super) fn back_up(&mut self, at: usize) -> Pending<Backup> {
         let (reply, pending) = begin();
-        self.input(at, Input::Read(Reader::Backup(reply)));
+        self.input(at, Input::Read(Reader::Backup(reply, Wanted::Bytes)));
         pending
     }
 

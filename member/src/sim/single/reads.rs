@@ -4,6 +4,7 @@ use std::panic::catch_unwind;
 
 use super::scenarios::{assert_needs, with_cluster};
 use super::{FAULTS_END, MACHINES, ReadAtOnce, World};
+use crate::group::calls::backups::Wanted;
 use crate::group::calls::reads::Reader;
 use crate::group::membership::conf_change_requests::ConfChangeRequest;
 use crate::group::ports::Input;
@@ -110,7 +111,7 @@ fn a_backup_that_arrives_during_a_round_does_not_wait_for_a_tick() {
         world.pass(5 * MS);
         world.network.latency = 5 * MS;
         world.read(leader);
-        world.input(leader, Input::Read(Reader::Backup(begin().0)));
+        world.input(leader, Input::Read(Reader::Backup(begin().0, Wanted::Bytes)));
         world.pass(MS);
         assert!(world.serves_read(leader, 30 * MS));
     });

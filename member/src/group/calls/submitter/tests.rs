@@ -78,6 +78,20 @@ fn a_refusal_after_an_unknown_outcome_is_an_unknown_outcome() {
 }
 
 #[test]
+fn a_write_that_meets_a_replica_that_differs_is_repeated_once_and_its_error_says_whether_it_is_applied() {
+    let refused = Error::from(Refusal::DifferentReplica);
+    for first in [refused.clone(), Error::AnswerWithheld] {
+        for (second, expected) in [(Ok("a"), Ok("a".into())), (Err(refused.clone()), Err(first.clone()))] {
+            let fixture = Fixture::new();
+            let pending = fixture.submit();
+            assert_eq!(fixture.answer(Err(first.clone())), (1, 0));
+            assert_eq!(fixture.answer(second), (1, 0));
+            assert_eq!(pending.wait(), expected);
+        }
+    }
+}
+
+#[test]
 fn a_client_that_has_expired_is_replaced() {
     let fixture = Fixture::new();
     let pending = fixture.submit();

@@ -49,7 +49,7 @@ fn response(endings: &[RelayStatus]) -> RequestOutcome {
     let outcome = |(ending, at): (&RelayStatus, u8)| CallOutcome {
         ending: (*ending).into(),
         answer: vec![at],
-        cause: 0,
+        ..CallOutcome::default()
     };
     let outcomes = endings.iter().zip(0..).map(outcome).collect();
     RequestOutcome::Response(RelayResponse { leader: Route::default(), outcomes }.encode())
@@ -285,8 +285,24 @@ fn a_write_that_a_full_shard_has_refused_is_not_sent_again() {
     let answer = add(relay, WRITES, "a");
     send(relay, WRITES, 1);
     let ending = RelayStatus::LeaderIsBehind.into();
-    let outcomes = vec![CallOutcome { ending, cause: FinalCause::ShardIsFull.into(), answer: Vec::new() }];
+    let outcomes = vec![CallOutcome { ending, cause: FinalCause::ShardIsFull.into(), ..Default::default() }];
     let response = RelayResponse { leader: Route::default(), outcomes };
     relay.complete(1, RequestOutcome::Response(response.encode()), Duration::ZERO);
     assert_eq!(result(answer), Some(Err(Refusal::ShardIsFull.into())));
+}
+
+#[test]
+fn a_write_that_a_leader_that_differs_has_not_applied_waits_for_a_successor_until_its_deadline() {
+    let mut relay = relay_to_leader();
+    let [applied, unapplied] = ["a", "b"].map(|data| add(&mut relay, WRITES, data));
+    assert_eq!(send(&mut relay, WRITES, 1), batch(LEADER, "ab"));
+    let withheld =
+        |ending: RelayStatus| CallOutcome { ending: ending.into(), is_withheld: true, ..Default::default() };
+    let outcomes = [RelayStatus::AppliedBefore, RelayStatus::Later].map(withheld).into();
+    let response = RelayResponse { leader: Route::default(), outcomes };
+    relay.complete(1, RequestOutcome::Response(response.encode()), Duration::ZERO);
+    assert_eq!(result(applied), Some(Err(Error::AnswerWithheld)));
+    assert!(relay.has_writes());
+    tick(&mut relay, DEADLINE);
+    assert_eq!(result(unapplied), Some(Err(Refusal::DifferentReplica.into())));
 }
