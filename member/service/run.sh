@@ -60,7 +60,7 @@ Three members run, as processes ${pids[*]}. Their data and logs are in $dir. Try
   curl '$host:8082/watch?after=0'
   curl -X POST '$host:8081/leases?ttl_seconds=30'       # then PUT a key with ?lease=ID
   curl $host:9091/status
-  curl -f -o kv.backup -H 'Authorization: Bearer $KV_ADMIN_TOKEN' $host:9091/admin/backup
+  (umask 077; curl -f --no-clobber -o kv.backup -H 'Authorization: Bearer $KV_ADMIN_TOKEN' $host:9091/admin/backup)
   kill -9 ${pids[0]}; curl $host:8082/kv/greeting
 
 Operate them with raftring-ctl: RAFTRING_ENDPOINTS=$KV_MEMBERS RAFTRING_TOKEN=$RAFTRING_TOKEN raftring-ctl status

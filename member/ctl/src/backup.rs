@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, BufReader, IsTerminal as _, Read, Seek as _};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::{mem, thread};
 
@@ -62,17 +62,26 @@ pub(crate) fn save(
     skips_failed: bool,
 ) -> Result<(), Problem> {
     let plan = || Plan::new(client, part, skips_failed);
-    let result =
-        if given == Path::new("-") { stream(client, out, plan) } else { save_file(client, out, given, plan) };
-    record::failure(client, "backup", result)
+    if given == Path::new("-") {
+        return record::failure(client, "backup", stream(client, out, plan));
+    }
+    // The backup is saved, so the history records no failure. But a job must not take this for an ordinary night.
+    record::failure(client, "backup", save_file(client, out, given, plan))?.map_or(Ok(()), |aside| {
+        let aside = aside.display();
+        Err(Exit::Unhealthy.because(format!(
+            "the new backup is saved, but the former one may have writes that the cluster lacks, and is kept as {aside}: \
+             restore that file if the cluster has lost data, and otherwise delete it"
+        )))
+    })
 }
 
+/// Returns the new name of the former file, if that is set aside.
 fn save_file(
     client: &Client,
     out: &Output,
     given: &Path,
     plan: impl FnOnce() -> Result<Plan, Problem>,
-) -> Result<(), Problem> {
+) -> Result<Option<PathBuf>, Problem> {
     let failed = |error: io::Error| Exit::Failed.because(error).at(given.display());
     let destination = Destination::new(given)?;
     let directory = destination.directory();
@@ -100,12 +109,15 @@ fn save_file(
 
     let mut locked = unfinished.lock();
     let file = locked.take().and_then(|it| it.file).expect("the file is not taken");
-    destination.replace(file, &contents)?;
+    let aside = destination.replace(file, &contents)?;
     drop(locked);
     plan.record(client);
-    let (json, lines) = plan.describe(&given.to_string_lossy(), &fetched);
+    let (mut json, lines) = plan.describe(&given.to_string_lossy(), &fetched);
+    if let Some(aside) = &aside {
+        json["set_aside"] = aside.to_string_lossy().into();
+    }
     out.report_done(&json, &Vec::from_iter(lines.iter().map(String::as_str)));
-    Ok(())
+    Ok(aside)
 }
 
 /// Writes the backup to standard output while it is verified. Only the exit code tells the reader that it is whole.
@@ -302,7 +314,7 @@ fn fetch_whole(
         close_at_signal(0, operation);
         let Outcome { index, bytes, .. } =
             operation.run(json!({"call": "backup"})).map_err(Setback::of_snapshot)?;
-        target.append(operation, bytes, &progress("downloading", bytes))?;
+        let bytes = target.append(operation, bytes, &progress("downloading", bytes))?;
         Ok(Fetched { sources: BTreeMap::from([(report.url.clone(), 1)]), index, bytes })
     })
 }
@@ -317,11 +329,13 @@ fn fetch_shards(
 ) -> Result<Fetched, Problem> {
     let (members, fetched) = (Sources::new(client, survey)?, Mutex::<Fetched>::default());
     each_shard("downloading", shards, |worker, shard| {
-        let (member, Outcome { index, bytes, .. }) = members.at_any(shard, |operation, report| {
+        let (member, (index, bytes)) = members.at_any(shard, |operation, report| {
             refuse_different(report, Some(shard))?;
             close_at_signal(worker, operation);
             let outcome = call_shard(operation, "backup", shard)?;
-            target.append(operation, outcome.bytes, &ProgressBar::hidden()).map(|()| outcome)
+            target
+                .append(operation, outcome.bytes, &ProgressBar::hidden())
+                .map(|bytes| (outcome.index, bytes))
         })?;
         let mut fetched = lock(&fetched);
         *fetched.sources.entry(member).or_default() += 1;

@@ -1,6 +1,7 @@
-//! The file that `backup` creates or replaces. A backup is never replaced by one that lacks any of its shards.
+//! The file that `backup` creates or replaces. A new backup that lacks shards of that file is refused. If it may only lack
+//! writes, it gets the name, and the former file is set aside. So a job goes on after a restore, and loses no data.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
@@ -22,7 +23,7 @@ const LOCK_PAUSE: Duration = Duration::from_millis(10);
 
 /// What a new backup has.
 pub(crate) struct Contents<'a> {
-    /// The name of the cluster. The id is not compared, because a restore changes it.
+    /// The name of the cluster.
     pub(crate) name: &'a str,
     /// The number of shards of the cluster, or 0.
     pub(crate) count: u16,
@@ -67,16 +68,50 @@ impl<'a> Destination<'a> {
     }
 
     /// Gives `file` its name durably. The check is repeated under a lock, because the old file may have changed since the first.
-    pub(crate) fn replace(&self, file: NamedTempFile, new: &Contents<'_>) -> Result<(), Problem> {
+    /// Returns the new name of the old file, if that is set aside.
+    pub(crate) fn replace(
+        &self,
+        file: NamedTempFile,
+        new: &Contents<'_>,
+    ) -> Result<Option<PathBuf>, Problem> {
         let failed = |error| failed(self.given, error);
         let directory = File::open(self.directory()).map_err(failed)?;
         lock(&directory);
         self.check(new)?;
+        let mut aside = None;
+        if open_existing(&self.path, self.given)?.is_some_and(|old| !continues(file.as_file(), &old)) {
+            aside = Some(self.set_aside().map_err(failed)?);
+            // No power cut may keep the rename below, and lose the second name.
+            directory.sync_all().map_err(failed)?;
+        }
         file.persist(&self.path).map_err(|error| failed(error.error))?;
         // An fsync can be slow, and other commands need not wait for it.
         let _ = directory.unlock();
-        directory.sync_all().map_err(failed)
+        directory.sync_all().map_err(failed)?;
+        Ok(aside)
     }
+
+    /// Gives the old file a name that no file has. With a hard link it also keeps its present name until it is replaced.
+    fn set_aside(&self) -> io::Result<PathBuf> {
+        let mut number = 0_u64;
+        loop {
+            number += 1;
+            let aside = self.path.with_added_extension(format!("set-aside-{number}"));
+            match fs::hard_link(&self.path, &aside) {
+                Ok(()) => return Ok(aside),
+                Err(_) if aside.symlink_metadata().is_ok() => {}
+                // Some file systems have no hard links.
+                Err(_) => return fs::rename(&self.path, &aside).map(|()| aside),
+            }
+        }
+    }
+}
+
+/// True if `new` is known to have all writes in `old`. Nothing is known about a part of `old` that cannot be listed.
+fn continues(new: &File, old: &File) -> bool {
+    let new = BTreeMap::from_iter(list_backup(new).flatten().map(|listed| (listed.shard, listed)));
+    list_backup(old)
+        .all(|old| old.is_ok_and(|old| new.get(&old.shard).is_some_and(|new| new.continues(&old))))
 }
 
 impl Contents<'_> {

@@ -9,6 +9,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use indicatif::ProgressBar;
+use raftring_member::add_cluster_id;
 
 use crate::client::RETRY_PAUSE;
 use crate::exit::{Exit, Problem};
@@ -52,13 +53,13 @@ impl<'a> Target<'a> {
         Self { sink, name, state: Mutex::new(State::Free(0)), is_free: Condvar::new() }
     }
 
-    /// Waits until no other download runs, and then appends the snapshot of this operation.
-    pub(crate) fn append(&self, operation: &Operation, size: u64, bar: &ProgressBar) -> Result<(), Setback> {
+    /// Waits until no other download runs, and then appends the snapshot of this operation. Returns the bytes that it takes.
+    pub(crate) fn append(&self, operation: &Operation, size: u64, bar: &ProgressBar) -> Result<u64, Setback> {
         let start = self.wait_for_turn(operation)?;
         let mut written = 0;
         let mut result = self.download(operation, start, size, &mut written, bar);
         *lock(&self.state) = match &mut result {
-            Ok(()) => State::Free(start + size),
+            Ok(()) => State::Free(start + written),
             Err(setback) if written > 0 && matches!(self.sink, Sink::Stream(_)) => {
                 *setback = Setback::last(Exit::Failed.because(&setback.problem.message));
                 State::Broken(setback.problem.clone())
@@ -66,7 +67,7 @@ impl<'a> Target<'a> {
             Err(_) => State::Free(start),
         };
         self.is_free.notify_all();
-        result
+        result.map(|()| written)
     }
 
     /// Returns the offset at which the caller's download begins.
@@ -89,13 +90,13 @@ impl<'a> Target<'a> {
         }
     }
 
-    /// `offset` counts the bytes that are passed to the sink.
+    /// `written` counts the bytes that are passed to the sink.
     fn download(
         &self,
         operation: &Operation,
         start: u64,
         size: u64,
-        offset: &mut u64,
+        written: &mut u64,
         bar: &ProgressBar,
     ) -> Result<(), Setback> {
         let failed = |error| Setback::last(Exit::Failed.because(error).at(&self.name));
@@ -104,14 +105,20 @@ impl<'a> Target<'a> {
         }
         let mut length = CHUNK_BYTES_MAX;
         let mut heard = Instant::now();
-        while *offset < size {
-            let problem = match operation.fetch(*offset, length) {
+        let mut offset = 0;
+        while offset < size {
+            let problem = match operation.fetch(offset, length) {
                 Ok(reply) if reply.status == 200 && !reply.body.is_empty() => {
-                    let place = start + *offset;
-                    *offset += reply.body.len() as u64;
-                    self.write(operation, &reply.body, place).map_err(failed)?;
+                    // A member of 0.9.0 without shards leaves the id out, and the next backup could not tell whether it continues this one.
+                    let cluster = operation.cluster_id().filter(|_| offset == 0);
+                    let with_id = cluster.and_then(|cluster| add_cluster_id(&reply.body, cluster));
+                    let chunk = with_id.as_deref().unwrap_or(&reply.body);
+                    let place = start + *written;
+                    offset += reply.body.len() as u64;
+                    *written += chunk.len() as u64;
+                    self.write(operation, chunk, place).map_err(failed)?;
                     heard = Instant::now();
-                    bar.set_position(*offset);
+                    bar.set_position(offset);
                     continue;
                 }
                 Ok(reply) if matches!(reply.status, 429 | 500..) => {

@@ -225,6 +225,11 @@ impl Operation {
         is_done
     }
 
+    /// The id of the member's cluster. The member accepts the order only if that is still its cluster.
+    pub(crate) fn cluster_id(&self) -> Option<u64> {
+        u64::from_str_radix(self.cluster.as_ref()?, 16).ok()
+    }
+
     fn signed(&self, mut order: Value) -> Value {
         order["cluster"] = self.cluster.clone().into();
         order["user"] = user().into();

@@ -14,7 +14,7 @@ pub(crate) fn success(client: &Client, survey: &Survey, command: &str, lack: Opt
 }
 
 /// Reports the result if it is a failure, and returns it.
-pub(crate) fn failure(client: &Client, command: &str, result: Result<(), Problem>) -> Result<(), Problem> {
+pub(crate) fn failure<T>(client: &Client, command: &str, result: Result<T, Problem>) -> Result<T, Problem> {
     if let Err(Problem { exit, message, .. }) = &result
         && !matches!(exit, Exit::Usage | Exit::Unauthorized)
         && let Ok(survey) = Survey::take(client)

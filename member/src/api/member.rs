@@ -156,7 +156,10 @@ impl<S: StateMachine> Member<S> {
     ///
     /// ```no_run
     /// # fn job(member: raftring_member::Member<impl raftring_member::StateMachine>) -> Result<(), Box<dyn std::error::Error>> {
-    /// let mut file = std::fs::File::create("shop.backup")?;
+    /// use std::os::unix::fs::OpenOptionsExt;
+    ///
+    /// // Each backup gets a new name, because an earlier one may have data that this one lacks.
+    /// let mut file = std::fs::File::options().write(true).create_new(true).mode(0o600).open("shop-17.backup")?;
     /// std::io::copy(&mut member.backup().wait()?, &mut file)?;
     /// file.sync_all()?;
     /// # Ok(()) }

@@ -587,7 +587,10 @@ impl<S: Sharded> Replica<S> {
     ///
     /// ```no_run
     /// # fn job(shards: raftring_member::Shards<impl raftring_member::Sharded>) -> Result<(), Box<dyn std::error::Error>> {
-    /// let mut file = std::fs::File::create("shop.backup")?;
+    /// use std::os::unix::fs::OpenOptionsExt;
+    ///
+    /// // Each backup gets a new name, because an earlier one may have data that this one lacks.
+    /// let mut file = std::fs::File::options().write(true).create_new(true).mode(0o600).open("shop-17.backup")?;
     /// for replica in shards.all().filter_map(|shard| shard.local()) {
     ///     std::io::copy(&mut replica.backup().wait()?, &mut file)?;
     /// }

@@ -42,13 +42,13 @@ pub(crate) struct Label {
     pub(crate) protocol: u32,
     #[prost(uint64, tag = "5")]
     pub(super) file_bytes: u64,
-    /// The number of shards. Only the backup of a shard has this field and the next two.
+    /// The number of shards. Only the backup of a shard has this field and the next one.
     #[prost(uint32, tag = "6")]
     pub(crate) shards: u32,
     /// The number of this shard.
     #[prost(uint32, tag = "7")]
     pub(crate) shard: u32,
-    /// The id of the shard's cluster.
+    /// The id of the cluster. Without shards, release 0.9.0 and earlier ones leave it out.
     #[prost(fixed64, tag = "8")]
     pub(crate) cluster: u64,
     /// The replication factor of a spread shard, and otherwise 0.
@@ -76,9 +76,11 @@ impl Label {
             membership.protocol().min(PROTOCOL_OF_PACKS)
         };
         let name = identity.name.clone();
-        let mut label = Self { name, index, term, protocol, file_bytes, app_version, ..Self::default() };
-        if let Identity { shard: Some(shard), shards, cluster, replicas, .. } = *identity {
-            label = Self { shards, shard, cluster, replicas, has_foreign_keys, ..label };
+        let cluster = identity.cluster;
+        let mut label =
+            Self { name, index, term, protocol, file_bytes, cluster, app_version, ..Self::default() };
+        if let Identity { shard: Some(shard), shards, replicas, .. } = *identity {
+            label = Self { shards, shard, replicas, has_foreign_keys, ..label };
         }
         label
     }

@@ -80,6 +80,8 @@ pub(crate) fn operate_members_without_shards(operator: &Build, members: &Build, 
     check_status(&ctl, &cluster.urls[..REPLICA]);
     let backup = cluster.next_backup();
     ctl.until_done(&["backup", &backup.path]);
+    // A job replaces its last backup, also if the members do not write the id of their cluster into it.
+    ctl.until_done(&["backup", &backup.path]);
     cluster.restore(backup, today);
     cluster.check();
 }

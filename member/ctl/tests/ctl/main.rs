@@ -8,6 +8,7 @@ mod faults;
 mod fixtures;
 mod history;
 mod insight;
+mod nightly;
 mod offline;
 mod page;
 mod read_only;

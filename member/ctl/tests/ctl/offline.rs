@@ -166,8 +166,7 @@ fn a_backup_replaces_only_a_backup_or_an_empty_file() {
     has(&site.expect(1, "backup 0/member.wal"), "is no backup");
     fs::write(site.path("file"), "").expect("a file");
     site.expect(0, "backup file");
-    File::options().write(true).open(site.path("file")).and_then(|file| file.set_len(20)).expect("it is cut");
-    site.expect(0, "backup file");
+    assert_is_set_aside(&site, &read(&site, "file")[..20], "");
     drop(member);
     assert_eq!(site.open("0", site.config(0, 1)).read(|blob| blob.0.clone()).wait(), Ok(b"milk".to_vec()));
 }
@@ -195,6 +194,13 @@ fn assert_is_replaced(site: &Site, old: &[u8], flags: &str) {
     fs::write(site.path("file"), old).expect("a file");
     site.expect(0, &format!("backup file {flags}"));
     assert!(read(site, "file") != old);
+}
+
+#[track_caller]
+fn assert_is_set_aside(site: &Site, old: &[u8], flags: &str) {
+    fs::write(site.path("file"), old).expect("a file");
+    let saved = site.json(7, &format!("backup file {flags}"));
+    assert!(read(site, "file") != old && read(site, saved["set_aside"].as_str().expect("a path")) == old);
 }
 
 #[test]
@@ -242,13 +248,13 @@ fn a_part_replaces_only_a_file_that_is_known_to_have_no_other_shard() {
     let cut_before_others = [&even[..even.len() - 1], &odd].concat();
     for old in [&damaged, &cut_before_others, &whole[..whole.len() - 1], &whole[..20]] {
         assert_is_kept(&site, old, "--part 1/2", "it is damaged");
-        assert_is_replaced(&site, old, "");
+        assert_is_set_aside(&site, old, "");
     }
 }
 
 #[test]
 #[ignore = "long"]
-fn a_backup_of_another_cluster_replaces_a_file_only_if_it_can_have_all_its_keys() {
+fn a_backup_of_another_cluster_takes_the_name_of_a_file_only_if_it_can_have_all_its_keys() {
     let site = Site::new();
     let member = start_spread(&site, "data", 2);
     member.write_all();
@@ -260,8 +266,8 @@ fn a_backup_of_another_cluster_replaces_a_file_only_if_it_can_have_all_its_keys(
     site.expect(0, &format!("restore --name shop --shards 4 two split0 {}", site.url(0)));
     let member = start_spread(&site, "split", 4);
     assert_is_kept(&site, &odd, "--part 2/4", "lacks: 1;");
-    assert_is_replaced(&site, &odd, "--part 2/2");
-    assert_is_replaced(&site, &two, "");
+    assert_is_set_aside(&site, &odd, "--part 2/2");
+    assert_is_set_aside(&site, &two, "");
     let four = read(&site, "file");
     drop(member);
 
@@ -275,7 +281,7 @@ fn a_backup_of_another_cluster_replaces_a_file_only_if_it_can_have_all_its_keys(
     assert_is_kept(&site, &two, "", "with 2 shards, and this cluster has 3 shards");
     assert_is_kept(&site, &four, "", "with 4 shards, and this cluster has 3 shards");
     assert_is_kept(&site, &unsharded, "--part 1/2", "the new backup is not whole");
-    assert_is_replaced(&site, &unsharded, "");
+    assert_is_set_aside(&site, &unsharded, "");
     drop(member);
 
     let _bank =
