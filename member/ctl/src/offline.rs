@@ -258,11 +258,16 @@ pub(crate) fn compare(out: &Output, directories: &[PathBuf]) -> Result<(), Probl
         rows.push([path.clone(), url, cluster, last_term.to_string(), last_index.to_string()]);
         all.push((path, found));
     }
-    let best = all.iter().max_by_key(|(_, found)| (found.last_term, found.last_index));
+    let best = all.iter().max_by_key(|(_, found)| (found.last_term, found.last_index, !found.is_different));
     let (best, latest) = best.expect("the command line requires a directory");
     if let Some((other, _)) = all.iter().find(|(_, found)| found.cluster != latest.cluster) {
         return Err(Exit::Failed.because(format!(
             "{best} and {other} are of different clusters, or one is already recovered: leave one out"
+        )));
+    }
+    if latest.is_different {
+        return Err(Exit::Failed.because(format!(
+            "{best} has the latest writes, but its state differs from the others: leave it out, unless you know that it is right"
         )));
     }
     let mut lines = table(["DIRECTORY", "URL", "CLUSTER", "LAST TERM", "LAST INDEX"], &rows);
@@ -273,10 +278,14 @@ pub(crate) fn compare(out: &Output, directories: &[PathBuf]) -> Result<(), Probl
 pub(crate) fn recover(out: &Output, directory: &Path, url: &str, is_confirmed: bool) -> Result<(), Problem> {
     let failed = |failure| cannot_recover(directory, failure);
     urls::complete(url, "http")?;
-    let Inspected { name, url: former, last_term, last_index, .. } = inspect(directory).map_err(failed)?;
+    let Inspected { name, url: former, last_term, last_index, is_different, .. } =
+        inspect(directory).map_err(failed)?;
     let url = urls::complete(url, urls::scheme_of(&former))?;
     if (urls::scheme_of(&former), urls::scheme_of(&url)) == ("https", "http") {
         note(&format!("Warning: the member ran at {former}, and at {url} it will not use TLS."));
+    }
+    if is_different {
+        note("Warning: the state in this directory differs from the others, and all members will get it.");
     }
     if !is_confirmed {
         note(&format!("The log of {former} of {name:?} ends with entry {last_index} of term {last_term}."));

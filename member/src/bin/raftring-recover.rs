@@ -56,13 +56,21 @@ fn compare(dirs: &[OsString]) -> Result<(), Box<dyn Error>> {
             Err(failure) => println!("{}: cannot be used: {failure}", dir.display()),
         }
     }
-    let best = usable.iter().max_by_key(|(_, found)| (found.last_term, found.last_index));
+    let best =
+        usable.iter().max_by_key(|(_, found)| (found.last_term, found.last_index, !found.is_different));
     let (best, latest) = best.ok_or("none of the directories can be used")?;
     if let Some((other, _)) = usable.iter().find(|(_, found)| found.cluster != latest.cluster) {
         let best = best.display();
         let other = other.display();
         return Err(format!(
             "{best} and {other} are of different clusters, or one is already recovered: leave one out"
+        )
+        .into());
+    }
+    if latest.is_different {
+        let best = best.display();
+        return Err(format!(
+            "{best} has the latest writes, but its state differs from the others: leave it out, unless you know that it is right"
         )
         .into());
     }

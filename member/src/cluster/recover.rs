@@ -37,6 +37,9 @@ pub struct Inspected {
     pub last_term: u64,
     /// The index of the last entry. The index alone says nothing: a deposed leader may have the longest log.
     pub last_index: u64,
+    /// True if the state is marked as [different](crate::Problem::DifferentReplica). A recovery from this directory drops the mark, and
+    /// gives that state to all members.
+    pub is_different: bool,
 }
 
 /// What [`recover`](crate::recover) has done. `Display` prints the warning and the next steps for an operator.
@@ -60,8 +63,9 @@ pub struct Recovered {
 pub(crate) fn inspect_in(dir: &impl Dir) -> Result<Inspected, Failure> {
     let log = read(dir, LOG_BYTES)?;
     let (last_term, last_index) = last_entry(&log.entries);
+    let is_different = log.manifest.hard_state.marks.is_some_and(|marks| marks.difference.is_some());
     let Identity { name, cluster, url, .. } = log.manifest.base.identity;
-    Ok(Inspected { name, cluster, url, last_term, last_index })
+    Ok(Inspected { name, cluster, url, last_term, last_index, is_different })
 }
 
 /// Rewrites the log for a new cluster whose only member is at `url`. All entries count as committed, and a [gap] follows them.

@@ -83,6 +83,7 @@ fn a_member_that_differs_gives_no_answer_and_is_not_ready_until_it_has_rejoined(
     assert_ne!(site.json(0, &format!("backup file -e {}", site.url(2)))["member"], site.url(2));
 
     drop(wrong);
+    has(&site.expect(1, "compare 2"), "its state differs from the others");
     fs::remove_dir_all(site.path("2")).expect("it is deleted");
     let rejoined = start(2, 1).wait().expect("it rejoins");
     assert_eq!(rejoined.read(|it| it.count).wait(), Ok(1));
