@@ -81,14 +81,12 @@ items:
                   - name: RAFTRING_ZONE
                     valueFrom:
                       fieldRef: {fieldPath: "metadata.labels['zone']"}
-                  - name: RAFTRING_TOKEN
-                    valueFrom:
-                      secretKeyRef: {name: kv-admin, key: ctl-token}
+                  - {name: RAFTRING_SECRET_FILE, value: /secret/cluster.secret}
                   - {name: PEERS, value: "kv-peers.$(NAMESPACE).svc.cluster.local:2380"}
                   - {name: KV_CLUSTER, value: kv}
                   - {name: KV_DIR, value: /data/kv}
-                  - {name: KV_URL, value: "http://$(POD).$(PEERS)"}
-                  - {name: KV_MEMBERS, value: "http://kv-a-0.$(PEERS),http://kv-b-0.$(PEERS),http://kv-c-0.$(PEERS)"}
+                  - {name: KV_URL, value: "https://$(POD).$(PEERS)"}
+                  - {name: KV_MEMBERS, value: "https://kv-a-0.$(PEERS),https://kv-b-0.$(PEERS),https://kv-c-0.$(PEERS)"}
                   - {name: KV_CLIENT_LISTEN, value: "0.0.0.0:6379"}
                   # In this time all nodes learn that the pod is leaving the Service.
                   - {name: KV_DRAIN_MS, value: "5000"}
@@ -99,19 +97,21 @@ items:
                   - {name: client, containerPort: 6379}
                 # The peer port is closed while a restart replays the log. This probe allows 30 minutes for that.
                 startupProbe:
-                  httpGet: {path: /livez, port: peer}
+                  tcpSocket: {port: peer}
                   periodSeconds: 2
                   timeoutSeconds: 2
                   failureThreshold: 900
                 livenessProbe:
-                  httpGet: {path: /livez, port: peer}
+                  tcpSocket: {port: peer}
                   periodSeconds: 10
                   timeoutSeconds: 5
                   failureThreshold: 6
+                # The kubelet lacks the secret, so it cannot ask for /readyz itself.
                 readinessProbe:
-                  httpGet: {path: /readyz, port: peer}
+                  exec:
+                    command: [raftring-ctl, --endpoints, "127.0.0.1:2380", wait, --ready, --timeout, 1s]
                   periodSeconds: 3
-                  timeoutSeconds: 3
+                  timeoutSeconds: 5
                   failureThreshold: 3
                 # member/docs/sizing.md has the rules. A pod cannot set its limit on file descriptors.
                 resources:
@@ -123,6 +123,11 @@ items:
                     drop: [ALL]
                 volumeMounts:
                   - {name: data, mountPath: /data}
+                  - {name: secret, mountPath: /secret, readOnly: true}
+            volumes:
+              - name: secret
+                # The mode is 0440, for the group in `fsGroup`.
+                secret: {secretName: kv-secret, defaultMode: 288}
   - apiVersion: apps/v1
     kind: StatefulSet
     metadata:
@@ -162,7 +167,7 @@ spec:
   selector:
     matchLabels: {app: kv}
 ---
-# Without TLS, any program that reaches the peer port can join. Clients are not authenticated.
+# Clients are not authenticated, so this policy is their only guard.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -176,7 +181,7 @@ spec:
       from:
         - podSelector:
             matchLabels: {app: kv}
-        # Prometheus scrapes /metrics at this port. Put in the namespace and the label of yours.
+        # With certificates, Prometheus scrapes /metrics at this port. Put in the namespace and the label of yours.
         - namespaceSelector:
             matchLabels: {kubernetes.io/metadata.name: monitoring}
           podSelector:

@@ -38,8 +38,8 @@ spec:
         - {name: PEERS, value: "kv-peers.$(NAMESPACE).svc.cluster.local:2380"}
         - {name: KV_CLUSTER, value: kv}
         - {name: KV_DIR, value: /data/kv}
-        - {name: KV_URL, value: "http://kv-a-0.$(PEERS)"}
-        - {name: KV_MEMBERS, value: "http://kv-a-0.$(PEERS),http://kv-b-0.$(PEERS),http://kv-c-0.$(PEERS)"}
+        - {name: KV_URL, value: "https://kv-a-0.$(PEERS)"}
+        - {name: KV_MEMBERS, value: "https://kv-a-0.$(PEERS),https://kv-b-0.$(PEERS),https://kv-c-0.$(PEERS)"}
       securityContext:
         allowPrivilegeEscalation: false
         readOnlyRootFilesystem: true

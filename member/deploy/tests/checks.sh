@@ -55,9 +55,22 @@ prints() {
     return 1
 }
 
-# uses_epoll <address>: prints 1 if the member at that address uses epoll, and 0 if it uses io_uring.
-uses_epoll() {
-    curl --fail --silent --noproxy '*' "$1:2380/metrics" | awk '/^raftring_core_epoll/ { print $NF }'
+# uses_io_uring <process ID>
+uses_io_uring() {
+    [[ $(ls -l "/proc/$1/fd") = *io_uring* ]]
+}
+
+# stays_out <address of a member>: a program without the secret gets no response, and one with another secret cannot join.
+stays_out() {
+    local own=/run/stranger stranger
+    mkdir -p "$own"
+    openssl rand -hex 32 >"$own/secret"
+    prints '*HTTPS server*' curl --silent --noproxy '*' "$1:2380/status"
+    RAFTRING_SECRET_FILE=$own/secret KV_CLUSTER=kv KV_DIR=$own/data KV_URL=https://127.0.0.1:2389 \
+        KV_MEMBERS=https://$1:2380 KV_CLIENT_LISTEN=127.0.0.1:6389 raftring-redis 2>"$own/log" &
+    stranger=$!
+    eventually grep 'has not joined.*another secret' "$own/log"
+    kill -KILL "$stranger"
 }
 
 # run_checks <functions...>: runs them in order. The first failure ends the script, after its function `print_logs`.

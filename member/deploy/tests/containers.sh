@@ -88,8 +88,15 @@ the_printed_commands_start_a_cluster() {
     eventually prints '*hello' run_printed 'redis-cli -p'
 }
 
+a_stranger_stays_out() {
+    stays_out "$(field kv1 .NetworkSettings.Networks.kv.IPAddress)"
+    prints '!(*127.0.0.1*)' ctl status
+}
+
 a_member_falls_back_to_epoll_and_has_enough_memory() {
-    prints 1 uses_epoll "$(field kv3 .NetworkSettings.Networks.kv.IPAddress)"
+    if uses_io_uring "$(field kv3 .State.Pid)"; then
+        return 1
+    fi
     prints '!(*its cgroup allows*)' docker logs kv3
 }
 
@@ -142,6 +149,7 @@ the_image_can_have_the_reference_service() {
 run_checks \
     the_base_images_have_stand_ins \
     the_printed_commands_start_a_cluster \
+    a_stranger_stays_out \
     a_member_falls_back_to_epoll_and_has_enough_memory \
     a_member_is_restarted_after_sigkill \
     process_1_ignores_sighup_and_exits_with_0_at_sigterm \

@@ -9,6 +9,7 @@ machine has no namespaces.
 import itertools
 import json
 import os
+import re
 import shutil
 import socket
 import subprocess
@@ -20,9 +21,10 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import manifests
-from pods import LONG_SECONDS, Cluster, run, start_container
+from pods import LONG_SECONDS, STRANGER, Cluster, Pod, run, start_container, wait_for
 
 NO_NAMESPACES = 77
+UNAUTHORIZED = 6
 INITIAL = [f"{name}-0" for name in manifests.SETS]
 ADDED = [f"{name}-1" for name in manifests.SETS]
 # So many keys reach every shard.
@@ -75,6 +77,19 @@ class Scenario:
         self.cluster.create(INITIAL[::-1])
         for _ in range(FIRST_KEYS):
             self.write(self.pods["kv-b-0"])
+
+    def keep_stranger_out(self):
+        """a pod without the secret can neither ask nor join"""
+        stranger = Pod(self.cluster.root, STRANGER, next(self.cluster.hosts))
+        self.cluster.publish(stranger)
+        plain = self.pods["kv-a-0"].url.replace("https:", "http:")
+        without_secret = ["env", "RAFTRING_SECRET_FILE=", "raftring-ctl", "--endpoints", plain]
+        for ctl in ["raftring-ctl"], without_secret:
+            assert stranger.spawn([*ctl, "status"]).wait(LONG_SECONDS) == UNAUTHORIZED
+        log = self.cluster.root / f"{STRANGER}.log"
+        wait_for("its join to fail", lambda: re.search("has not joined.*another secret", log.read_text()))
+        self.assert_each_zone_has_one_copy()
+        stranger.vanish()
 
     def roll(self):
         """pods are replaced as soon as the last one is ready, and no write fails"""
@@ -158,6 +173,7 @@ class Scenario:
         began = time.monotonic()
         for step in [
             self.start,
+            self.keep_stranger_out,
             self.roll,
             self.swap_addresses,
             self.lose_volume,

@@ -8,7 +8,7 @@ import yaml
 
 VERSIONS = ["1.30", "1.37"]
 NAMESPACE = "shop"
-SECRETS = {("kv-admin", "ctl-token"): "the-token-of-raftring-ctl"}
+PAGE = Path(__file__).resolve().parents[2] / "docs" / "deployment.md"
 
 OBJECTS = {
     (item["kind"], item["metadata"]["name"]): item
@@ -36,14 +36,17 @@ def environment(template, pod):
                 value = re.sub(r"\$\((\w+)\)", lambda name: values[name[1]], text)
             case {"valueFrom": {"fieldRef": field}}:
                 value = fields[field["fieldPath"]]
-            case {"valueFrom": {"secretKeyRef": secret}}:
-                value = SECRETS[secret["name"], secret["key"]]
         values[variable["name"]] = value
     return values
 
 
 def ports(template):
     return {port["name"]: port["containerPort"] for port in template["spec"]["containers"][0]["ports"]}
+
+
+def mount_path(template, volume):
+    mounts = template["spec"]["containers"][0]["volumeMounts"]
+    return next(Path(mount["mountPath"]) for mount in mounts if mount["name"] == volume)
 
 
 def validate():
@@ -85,6 +88,12 @@ def validate_set(spec):
     opened = ports(spec["template"])
     assert {port["name"]: port["port"] for service in services for port in service["ports"]} == opened
     assert {port["port"] for rule in policy["ingress"] for port in rule["ports"]} == set(opened.values())
+
+    # The manual's command makes the file that the members read.
+    [volume] = spec["template"]["spec"]["volumes"]
+    file = Path(environment(spec["template"], "")["RAFTRING_SECRET_FILE"])
+    assert file.parent == mount_path(spec["template"], volume["name"])
+    assert f"create secret generic {volume['secret']['secretName']} --from-file={file.name}=" in PAGE.read_text()
 
     # `kubectl apply` must not stop any pod.
     assert spec["updateStrategy"]["type"] == "OnDelete"

@@ -1,8 +1,8 @@
 """Plays the StatefulSet controller, the kubelet and the name server, with a network namespace for each pod."""
 
-import http.client
 import itertools
 import os
+import secrets
 import shutil
 import socket
 import struct
@@ -11,9 +11,11 @@ import threading
 import time
 from pathlib import Path
 
-from manifests import NAMESPACE, OBJECTS, environment, ports, set_of
+from manifests import NAMESPACE, OBJECTS, environment, mount_path, ports, set_of
 
 NETWORK = "192.0.2"
+# This pod has the settings of a member, and another secret.
+STRANGER = "kv-a-9"
 # Only a test that fails waits so long.
 LONG_SECONDS = 180
 # The name server lags behind the pods by this time.
@@ -55,6 +57,16 @@ def serve_names(server, records):
         server.sendto(header + query[12 : end + 5] + answer, client)
 
 
+def mount_secret(owner, spec):
+    """Returns the file with the secret of `owner`, as the kubelet makes it."""
+    file = owner.with_suffix(".secret")
+    if not file.exists():
+        file.write_text(secrets.token_hex(32) + "\n")
+        os.chown(file, 0, spec["securityContext"]["fsGroup"])
+        file.chmod(spec["volumes"][0]["secret"]["defaultMode"])
+    return file
+
+
 def start_container(root, template, pod, command, prefix=(), **options):
     """Starts a command as the user of `template`, with a directory in place of the volume of `pod`."""
     spec, values = template["spec"], environment(template, pod)
@@ -63,8 +75,9 @@ def start_container(root, template, pod, command, prefix=(), **options):
     volume.mkdir(exist_ok=True)
     os.chown(volume, 0, user["fsGroup"])
     volume.chmod(0o2770)
-    mount = spec["containers"][0]["volumeMounts"][0]["mountPath"]
-    values["KV_DIR"] = str(volume / Path(values["KV_DIR"]).relative_to(mount))
+    values["KV_DIR"] = str(volume / Path(values["KV_DIR"]).relative_to(mount_path(template, "data")))
+    if "RAFTRING_SECRET_FILE" in values:
+        values["RAFTRING_SECRET_FILE"] = str(mount_secret(root / (STRANGER if pod == STRANGER else "cluster"), spec))
     values |= OVERRIDES | {"PATH": f"{root / 'image'}:{os.environ['PATH']}"}
     setpriv = ["setpriv", f"--reuid={user['runAsUser']}", f"--regid={user['runAsGroup']}", "--clear-groups"]
     with open(root / f"{pod}.log", "a") as log:
@@ -106,16 +119,11 @@ class Pod:
 
     def passes(self, probe):
         assert self.process.poll() is None, f"{self.name} has exited"
-        target = self.template["spec"]["containers"][0][probe]["httpGet"]
-        port = ports(self.template)[target["port"]]
-        connection = http.client.HTTPConnection(self.address, port, timeout=LONG_SECONDS)
-        try:
-            connection.request("GET", target["path"])
-            return connection.getresponse().status == 200
-        except OSError:
-            return False
-        finally:
-            connection.close()
+        settings = self.template["spec"]["containers"][0][probe]
+        if "exec" in settings:
+            return self.spawn(settings["exec"]["command"], stdout=subprocess.DEVNULL).wait(LONG_SECONDS) == 0
+        with socket.socket() as connection:
+            return connection.connect_ex((self.address, ports(self.template)[settings["tcpSocket"]["port"]])) == 0
 
     def delete(self):
         self.process.terminate()

@@ -4,7 +4,7 @@ set -euo pipefail
 # shellcheck source=member/deploy/tests/checks.sh
 . member/deploy/tests/checks.sh
 
-export RAFTRING_TOKEN=the-token-of-the-tests
+export RAFTRING_SECRET_FILE=/run/cluster.secret
 export RAFTRING_ENDPOINTS=10.0.0.1:2380,10.0.0.2:2380
 hosts=(10.0.0.1 10.0.0.2 10.0.0.3)
 # The process ID of systemd, by the address of its machine.
@@ -52,8 +52,10 @@ create_machine() {
     mount -t overlay -o "lowerdir=$tree,upperdir=/run/$host/upper,workdir=/run/$host/work" overlay "$root"
     install -D -t "$root/srv/target/release" "$programs"/raftring-{redis,service,ctl}
     install -D -m 644 -t "$root/srv/member/deploy" "$repository/member/deploy/kv.service"
-    printed KV_URL=http://10.0.0.1 |
-        sed -e "/^KV_MEMBERS/!s/10.0.0.1/$host/" -e "s/^RAFTRING_TOKEN=/&$RAFTRING_TOKEN/" |
+    install -m 600 -t "$root/srv" "$RAFTRING_SECRET_FILE"
+    # The file has CRLF, as from an editor on Windows.
+    printed KV_URL=https://10.0.0.1 |
+        sed -e "/^KV_MEMBERS/!s/10.0.0.1/$host/" -e 's/$/\r/' |
         install -m 600 /dev/stdin "$root/etc/kv.env"
     # No call may fail because the machine is slow.
     echo "KV_TIMEOUT_MS=${wait_seconds_max}000" >>"$root/etc/kv.env"
@@ -72,6 +74,7 @@ three_machines_boot() {
     # A bridge would otherwise change its hardware address with its ports.
     ip link add machines address 02:00:00:00:00:01 up type bridge
     ip address add 10.0.0.100/24 dev machines
+    run_printed '>cluster.secret)'
     for host in "${hosts[@]}"; do
         create_machine "$host"
     done
@@ -80,8 +83,7 @@ three_machines_boot() {
 the_first_member_waits_and_warns_in_the_journal() {
     on 10.0.0.1 "$(printed useradd)"
     eventually prints 'raftring-member: *has not joined*' on 10.0.0.1 journalctl -t kv-server -p warning..warning -o cat
-    prints alive curl --silent --noproxy '*' 10.0.0.1:2380/livez
-    prints 'the member is starting*' curl --silent --noproxy '*' 10.0.0.1:2380/readyz
+    prints '*the member is starting*' on 10.0.0.1 '! raftring-ctl --secret-file /etc/kv.secret -e 10.0.0.1:2380 wait --ready --timeout 1s'
 }
 
 the_printed_commands_start_a_cluster() {
@@ -91,8 +93,14 @@ the_printed_commands_start_a_cluster() {
     prints hello redis-cli -h 10.0.0.2 get greeting
 }
 
+a_stranger_stays_out() {
+    stays_out 10.0.0.1
+    prints '!(*127.0.0.1*)' raftring-ctl status
+    on 10.0.0.1 '! setpriv --reuid 65534 --regid 65534 --clear-groups cat /etc/kv.secret'
+}
+
 the_sandbox_of_the_unit_allows_io_uring() {
-    prints 0 uses_epoll 10.0.0.1
+    on 10.0.0.1 "$(declare -f uses_io_uring); uses_io_uring $(property 10.0.0.1 MainPID)"
 }
 
 a_member_is_restarted_after_sigkill() {
@@ -188,6 +196,7 @@ run_checks \
     three_machines_boot \
     the_first_member_waits_and_warns_in_the_journal \
     the_printed_commands_start_a_cluster \
+    a_stranger_stays_out \
     the_sandbox_of_the_unit_allows_io_uring \
     a_member_is_restarted_after_sigkill \
     a_member_ignores_sighup_and_stops_cleanly \
