@@ -18,7 +18,8 @@ use std::time::Duration;
 use raftring::raftpb::{Message, MessageType};
 use raftring::routes::{Answer, Reply, Request};
 use raftring::{
-    Config, Cores, CoresConfig, Level, Listen, LogObserver, MemberId, Origin, Raft, SnapshotStatus, Transport,
+    ClusterId, Config, Cores, CoresConfig, Level, Listen, LogObserver, MemberId, Origin, Raft,
+    SnapshotStatus, Transport,
 };
 
 /// An application that discards all messages.
@@ -60,14 +61,15 @@ fn main() -> Result<(), Box<dyn Error>> {
     // The routes are configured before the transport whose metrics they serve exists.
     let served: Arc<OnceLock<Transport>> = Arc::default();
     let of_routes = Arc::clone(&served);
-    let mut config = Config::new(1, 0x1000);
+    let cluster = std::env::var("CLUSTER_NAME").unwrap_or_else(|_| env!("CARGO_PKG_NAME").to_owned());
+    let mut config = Config::new(1, ClusterId::from_name(&cluster));
     config.listen = Listen::Address(address.parse()?);
     config.observer = log.clone();
     config.routes = Some(Arc::new(move |request: Request, reply: Reply| serve(&of_routes, request, reply)));
     let one = Transport::start(config, &cores, Arc::new(Application))?.stop_on_drop();
     served.set(Transport::clone(&one)).expect("set only here");
 
-    let mut config = Config::new(2, 0x1000);
+    let mut config = Config::new(2, ClusterId::from_name(&cluster));
     config.listen = Listen::Address("127.0.0.1:0".parse()?);
     config.observer = log;
     let two = Transport::start(config, &cores, Arc::new(Application))?.stop_on_drop();

@@ -12,7 +12,8 @@ use std::time::Duration;
 
 use raftring::raftpb::{Entry, Message, MessageType};
 use raftring::{
-    Bytes, Config, Cores, CoresConfig, Listen, MemberId, Origin, Raft, SnapshotStatus, StreamKind, Transport,
+    Bytes, ClusterId, Config, Cores, CoresConfig, Listen, MemberId, Origin, Raft, SnapshotStatus, StreamKind,
+    Transport,
 };
 use tokio::sync::mpsc::channel;
 
@@ -42,7 +43,8 @@ impl Raft for Receiver {
 }
 
 fn start(id: u64, cores: &Cores, arrived: &mpsc::Sender<u64>) -> Result<(Transport, String), Box<dyn Error>> {
-    let mut config = Config::new(id, 0x1000);
+    let cluster = std::env::var("CLUSTER_NAME").unwrap_or_else(|_| env!("CARGO_PKG_NAME").to_owned());
+    let mut config = Config::new(id, ClusterId::from_name(&cluster));
     config.listen = Listen::Address(([127, 0, 0, 1], 0).into());
     let transport = Transport::start(config, cores, Arc::new(Receiver(arrived.clone())))?;
     let url = format!("http://{}", transport.local_addrs()[0]);

@@ -25,7 +25,9 @@ use prost::Message as _;
 use raft::eraftpb::{Entry, HardState, Message, Snapshot};
 use raft::{RawNode, StateRole, storage::MemStorage};
 use raftring::raft_rs::{Inbox, Member, Members, Outbox, entry_from_raft_rs, entry_to_raft_rs, propose};
-use raftring::{Config, Cores, CoresConfig, Group, GroupId, Level, Listen, LogObserver, Transport, raftpb};
+use raftring::{
+    ClusterId, Config, Cores, CoresConfig, Group, GroupId, Level, Listen, LogObserver, Transport, raftpb,
+};
 
 type Failure = Box<dyn Error + Send + Sync>;
 
@@ -129,7 +131,8 @@ impl Disk {
 /// the number of writes that it has applied, and a hash of all maps. After `quiet` its leaders stop writing.
 fn run(process: u64, folder: &Path, ports: &[String]) -> Result<(), Failure> {
     let cores = Cores::start(&CoresConfig::here(1))?;
-    let mut config = Config::new(process, 0x1000);
+    let cluster = std::env::var("CLUSTER_NAME").unwrap_or_else(|_| env!("CARGO_PKG_NAME").to_owned());
+    let mut config = Config::new(process, ClusterId::from_name(&cluster));
     config.listen = Listen::Address(format!("127.0.0.1:{}", ports[process as usize - 1]).parse()?);
     config.observer = Arc::new(LogObserver::spawn(Level::Warn, |line| eprintln!("{}: {line}", line.level))?);
     // The transport's own raft group is not used.

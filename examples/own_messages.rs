@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 use std::{error::Error, sync::mpsc, thread};
 
-use raftring::{Config, Input, Inputs, Listen, Peers, Priority};
+use raftring::{ClusterId, Config, Input, Inputs, Listen, Peers, Priority};
 
 #[derive(serde::Deserialize, serde::Serialize)]
 enum Message {
@@ -66,7 +66,8 @@ fn follow(peers: &Peers, mut inputs: Inputs) {
 }
 
 fn config(id: u64) -> Result<Config, Box<dyn Error>> {
-    let mut config = Config::new(id, 0x1000); // a member of cluster 0x1000
+    let cluster = std::env::var("CLUSTER_NAME").unwrap_or_else(|_| env!("CARGO_PKG_NAME").to_owned());
+    let mut config = Config::new(id, ClusterId::from_name(&cluster));
     config.listen = Listen::Address("127.0.0.1:0".parse()?);
     Ok(config)
 }

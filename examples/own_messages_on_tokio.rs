@@ -4,7 +4,7 @@
 
 use std::{error::Error, time::Duration};
 
-use raftring::{Bytes, Config, Input, Listen, MemberId, Peers, Priority, SendError, TokioInputs};
+use raftring::{Bytes, ClusterId, Config, Input, Listen, MemberId, Peers, Priority, SendError, TokioInputs};
 
 const SNAPSHOT_BYTES: usize = 200 << 20;
 
@@ -38,7 +38,8 @@ async fn lead(peers: Peers, mut inputs: TokioInputs) {
 }
 
 fn config(id: u64) -> Result<Config, Box<dyn Error>> {
-    let mut config = Config::new(id, 0x1000);
+    let cluster = std::env::var("CLUSTER_NAME").unwrap_or_else(|_| env!("CARGO_PKG_NAME").to_owned());
+    let mut config = Config::new(id, ClusterId::from_name(&cluster));
     config.listen = Listen::Address("127.0.0.1:0".parse()?);
     Ok(config)
 }

@@ -16,7 +16,7 @@ use raftring::raft_rs::{
     Inbox, Member, Proposals, apply_conf_change, conf_change, propose_conf_change, run, send,
 };
 use raftring::raftpb::{ConfChange, ConfChangeType};
-use raftring::{Config, Cores, CoresConfig, Level, Listen, LogObserver, StopOnDrop, Transport};
+use raftring::{ClusterId, Config, Cores, CoresConfig, Level, Listen, LogObserver, StopOnDrop, Transport};
 
 type Failure = Box<dyn Error + Send + Sync>;
 type Task = Box<dyn FnOnce(&mut Replica) + Send>; // runs on the replica's thread
@@ -113,7 +113,8 @@ fn start(
     cores: &Cores,
 ) -> Result<Running, Failure> {
     let inbox = Arc::new(Inbox::<Task>::new());
-    let mut config = Config::new(id, 0x1000);
+    let cluster = std::env::var("CLUSTER_NAME").unwrap_or_else(|_| env!("CARGO_PKG_NAME").to_owned());
+    let mut config = Config::new(id, ClusterId::from_name(&cluster));
     config.listen = Listen::Listener(port);
     config.observer = Arc::new(LogObserver::spawn(Level::Warn, |line| eprintln!("{line}"))?);
     let transport = Transport::start(config, cores, inbox.clone())?.stop_on_drop();

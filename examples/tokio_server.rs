@@ -6,8 +6,8 @@ use std::{error::Error, io, io::Read, sync::Arc, time::Duration};
 
 use raftring::raftpb::{Message, MessageType, Snapshot, SnapshotMetadata};
 use raftring::{
-    Config, Cores, CoresConfig, Level, Listen, LogObserver, MemberId, Origin, Raft, SinkError, SnapshotSink,
-    SnapshotSource, SnapshotStatus, StopOnDrop, Transport,
+    ClusterId, Config, Cores, CoresConfig, Level, Listen, LogObserver, MemberId, Origin, Raft, SinkError,
+    SnapshotSink, SnapshotSource, SnapshotStatus, StopOnDrop, Transport,
 };
 use tokio::sync::mpsc;
 
@@ -57,7 +57,8 @@ impl SnapshotSource for State {
 }
 
 fn start(id: u64, cores: &Cores, inbox: mpsc::Sender<Message>) -> Result<StopOnDrop, Box<dyn Error>> {
-    let mut config = Config::new(id, 0x1000);
+    let cluster = std::env::var("CLUSTER_NAME").unwrap_or_else(|_| env!("CARGO_PKG_NAME").to_owned());
+    let mut config = Config::new(id, ClusterId::from_name(&cluster));
     config.listen = Listen::Address("127.0.0.1:0".parse()?);
     config.observer = Arc::new(LogObserver::spawn(Level::Info, |line| eprintln!("{}: {line}", line.level))?);
     Ok(Transport::start(config, cores, Arc::new(Application(inbox)))?.stop_on_drop())

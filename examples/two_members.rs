@@ -5,14 +5,15 @@
 use std::{error::Error, sync::Arc, sync::mpsc::sync_channel, time::Duration};
 
 use raftring::raftpb::{Message, MessageType};
-use raftring::{Config, Cores, CoresConfig, Level, Listen, LogObserver, Transport};
+use raftring::{ClusterId, Config, Cores, CoresConfig, Level, Listen, LogObserver, Transport};
 
 fn main() -> Result<(), Box<dyn Error>> {
     let cores = Cores::start(&CoresConfig::here(1))?;
     let (inbox, received) = sync_channel(1_000);
     let log = Arc::new(LogObserver::spawn(Level::Warn, |line| eprintln!("{line}"))?);
     let start = |id| {
-        let mut config = Config::new(id, 0x1000); // a member of cluster 0x1000
+        let cluster = std::env::var("CLUSTER_NAME").unwrap_or_else(|_| env!("CARGO_PKG_NAME").to_owned());
+        let mut config = Config::new(id, ClusterId::from_name(&cluster));
         config.listen = Listen::Address(([127, 0, 0, 1], 0).into());
         config.observer = log.clone();
         Transport::start(config, &cores, Arc::new(inbox.clone()))

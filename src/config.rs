@@ -9,6 +9,7 @@ use std::time::Duration;
 use crate::error::ConfigError;
 use crate::event::{NoObserver, Observer};
 use crate::id::{ClusterId, MemberId};
+use crate::plaintext::Plaintext;
 use crate::proto::codec::{Dialect, FrameLimits};
 use crate::proto::compression;
 use crate::proto::handshake::Identity;
@@ -55,6 +56,19 @@ impl Listen {
             return Err(wrong(format!("{url} needs TLS: put it in `listen_urls`")));
         }
         Self::at(&url)
+    }
+
+    fn check_without_tls(&self, setting: &'static str, plaintext: Plaintext) -> Result<(), ConfigError> {
+        let address = match self {
+            Self::Nowhere => return Ok(()),
+            Self::Address(address) => Some(*address),
+            Self::Unix(_) => None,
+            Self::Listener(socket) => socket.local_addr().ok(),
+        };
+        plaintext.check(address.as_slice()).map_err(|error| {
+            let place = address.map_or_else(|| "a Unix socket".to_owned(), |address| address.to_string());
+            ConfigError { setting, advice: format!("{place}: {error}") }
+        })
     }
 
     /// The listen address of a parsed URL, with or without TLS.
@@ -147,16 +161,21 @@ pub struct Config {
     pub name: String,
     /// The URLs of this member, advertised to other members in `X-PeerURLs`. May be empty.
     pub peer_urls: Vec<String>,
-    /// Where to listen. Default: [`Listen::Nowhere`].
+    /// Where to listen. With `tls` this listener accepts only TLS connections. Without it, the address must be a loopback
+    /// address or a Unix socket. Default: [`Listen::Nowhere`].
     pub listen: Listen,
-    /// If true, `listen` accepts only TLS connections.
+    /// Keeps TLS on `listen` although `allow_plaintext` is set.
     pub listen_tls: bool,
     /// More URLs to listen on, as in etcd's `--listen-peer-urls`, each with or without TLS: `http://`,
-    /// `https://`, `unix://` or `unixs://`. Listening on both kinds lets a running cluster migrate to TLS one
-    /// member at a time.
+    /// `https://`, `unix://` or `unixs://`. With `allow_plaintext` a member may listen on both kinds, so that a running
+    /// cluster can move to TLS one member at a time.
     pub listen_urls: Vec<String>,
-    /// Certificates and rules for TLS connections. Without them `https://` and `unixs://` URLs are rejected.
+    /// The secret or the certificates for TLS. If this is set, every connection has TLS, and `http://` and `unix://` URLs are
+    /// refused. Otherwise `https://` and `unixs://` URLs are refused, and so is every address beyond loopback.
     pub tls: Option<Tls>,
+    /// Allows listeners and connections without TLS at any address, also beside `tls`. Any program that reaches such a port can
+    /// send Raft messages, so set this only on a trusted network, or during the [move to TLS](crate::manual::tls). Default: off.
+    pub allow_plaintext: bool,
     /// The source address for connections to other members, like etcd's
     /// `--experimental-set-member-localaddr`. Default: the kernel chooses.
     pub local_address: Option<IpAddr>,
@@ -267,6 +286,7 @@ impl Config {
             listen_tls: false,
             listen_urls: Vec::new(),
             tls: None,
+            allow_plaintext: false,
             local_address: None,
             placement: Placement::Spread,
             dialect: Dialect::default(),
@@ -307,10 +327,11 @@ impl Config {
     /// Names the first setting that cannot work, and says what to set instead.
     pub fn validate(&self) -> Result<(), ConfigError> {
         let wrong = |setting, advice| Err(ConfigError { setting, advice });
+        self.validate_listeners()?;
         if !self.peer_urls.is_empty()
-            && let Err(error) = PeerUrls::parse(&self.peer_urls)
+            && let Err(advice) = self.parse_urls(&self.peer_urls)
         {
-            return wrong("peer_urls", error.to_string());
+            return wrong("peer_urls", advice);
         }
         let is_too_old = self.server_version.cmp_minor(&Version::MIN_CLUSTER) == Ordering::Less;
         if is_too_old || !self.server_version.supports_streams() {
@@ -322,14 +343,11 @@ impl Config {
                 format!("{cause}: give one from 3.0.0 to 3.8.0, as 3.5.0, not {given}"),
             );
         }
-        self.secure_listeners()?;
         self.validate_times()?;
         let (setting, advice) = if self.id == MemberId(0) {
             ("id", "0 is not a valid id: give this member's own id")
         } else if self.cluster_id == ClusterId(0) {
             ("cluster_id", "0 is not a valid id: give the id that all members share")
-        } else if self.listen_tls && self.tls.is_none() {
-            ("tls", "`listen_tls` needs a certificate: set `tls`")
         } else if !self.compression.is_off() && !compression::IS_BUILT {
             ("compression", "this build cannot compress: turn on the cargo feature `zstd`")
         } else if !(0.001..=1_000.0).contains(&self.dial_frequency) {
@@ -358,28 +376,55 @@ impl Config {
         wrong(setting, advice.to_owned())
     }
 
-    /// Refuses a shared secret beside an open main listener. An engine and the openraft adapters call this when they start. A bare
-    /// transport does not, because it may only dial with the secret while its cluster moves to TLS.
-    ///
-    /// # Errors
-    /// If `listen` has no TLS, or if there are only `listen_urls` and none has TLS.
-    #[doc(hidden)]
-    pub fn validate_secret(&self) -> Result<(), ConfigError> {
-        let is_open = |url: &String| PeerUrl::parse(url).is_ok_and(|url| !url.scheme().is_secure());
-        let is_unprotected = match self.listen {
-            Listen::Nowhere => !self.listen_urls.is_empty() && self.listen_urls.iter().all(is_open),
-            _ => !self.listen_tls,
-        };
-        if is_unprotected && self.tls.as_ref().is_some_and(Tls::has_secret) {
-            let advice = "the secret would not protect this member's port: set this to true".to_owned();
-            return Err(ConfigError { setting: "listen_tls", advice });
+    /// Which connections may lack TLS.
+    #[must_use]
+    pub const fn plaintext(&self) -> Plaintext {
+        Plaintext::new(self.tls.is_some(), self.allow_plaintext)
+    }
+
+    /// True if `listen` accepts only TLS connections.
+    pub(crate) fn is_listen_secure(&self) -> bool {
+        self.listen_tls || self.plaintext() == Plaintext::Never
+    }
+
+    /// Parses the URLs of a member, and refuses those that need TLS and lack it.
+    pub(crate) fn parse_urls<S: AsRef<str>>(
+        &self,
+        urls: impl IntoIterator<Item = S>,
+    ) -> Result<PeerUrls, String> {
+        let urls = PeerUrls::parse(urls).map_err(|error| error.to_string())?;
+        for url in urls.as_slice() {
+            self.plaintext().check_url(url).map_err(|error| format!("{url}: {error}"))?;
+        }
+        Ok(urls)
+    }
+
+    /// Refuses a listener that would let in a program without the cluster's secret or certificate.
+    fn validate_listeners(&self) -> Result<(), ConfigError> {
+        let wrong = |advice: &str| Err(ConfigError { setting: "tls", advice: advice.to_owned() });
+        if self.listen_tls && self.tls.is_none() {
+            return wrong("`listen_tls` needs a certificate: set `tls`");
+        }
+        if !self.is_listen_secure() {
+            self.listen.check_without_tls("listen", self.plaintext())?;
+        }
+        for (listen, is_secure) in self.secure_listeners()? {
+            if !is_secure {
+                listen.check_without_tls("listen_urls", self.plaintext())?;
+            }
+        }
+        let listens = !matches!(self.listen, Listen::Nowhere) || !self.listen_urls.is_empty();
+        if listens && !self.allow_plaintext && self.tls.as_ref().is_some_and(Tls::admits_strangers) {
+            return wrong(
+                "a program without a certificate of this cluster could connect: set `trusted_ca_file`, or on a trusted \
+                 network `allow_plaintext`",
+            );
         }
         Ok(())
     }
 
     pub(crate) fn validate_for_engine(&self) -> Result<(), ConfigError> {
         self.validate()?;
-        self.validate_secret()?;
         if !self.links {
             let advice = "the messages of an engine travel only on links: leave this on".to_owned();
             return Err(ConfigError { setting: "links", advice });

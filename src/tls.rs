@@ -10,6 +10,7 @@ use std::time::Duration;
 use thiserror::Error;
 
 use crate::id::MemberId;
+use crate::plaintext::PlaintextError;
 
 /// A certificate with this organizational unit (OU) in its subject is read-only.
 pub(crate) const READ_ONLY_UNIT: &str = "raftring-read-only";
@@ -26,9 +27,6 @@ pub(crate) struct ClientSubject {
 /// TLS and mutual authentication between members: `Config::tls`. The names follow etcd's `--peer-...` flags.
 /// Certificates and keys are in PEM format. [`Tls::from_secret_file`] needs none: one shared secret replaces them.
 ///
-/// These settings apply only to `https://` and `unixs://` URLs. `http://` ignores them, so that a cluster can
-/// migrate between the two one member at a time.
-///
 /// A certificate whose subject has `OU=raftring-read-only` cannot act as a member. Its client can only send GET and HEAD requests
 /// to the application's routes.
 #[derive(Clone)]
@@ -44,7 +42,7 @@ pub struct Tls {
     /// The private key of `client_cert_file`.
     pub client_key_file: Option<PathBuf>,
     /// The CA certificates that sign members' certificates. Without this file, outgoing connections trust the
-    /// CAs of the operating system, and incoming connections need no client certificate.
+    /// CAs of the operating system. A transport that listens needs it, unless it has [other checks](Tls::admits_strangers).
     pub trusted_ca_file: Option<PathBuf>,
     /// Requires a client certificate on incoming connections. As in etcd, `trusted_ca_file` implies it.
     pub client_cert_auth: bool,
@@ -158,9 +156,8 @@ impl Tls {
     }
 
     /// Admits only members and clients that have the secret in this file, with TLS 1.3. They need no CA, host names or clocks that agree.
-    /// Like any TLS, it does not protect a listener or a peer whose URL begins with `http://`.
     ///
-    /// Make the secret with `openssl rand -hex 32`; a short one is refused. During a rotation, a second line has another secret that is
+    /// A secret is 64 hexadecimal digits, as from `openssl rand -hex 32`. During a rotation, a second line has another secret that is
     /// accepted too. Spaces and line breaks around a secret are no part of it.
     pub fn from_secret_file(file: impl Into<PathBuf>) -> Self {
         Self { secret_file: Some(file.into()), ..Self::without_authority("", "") }
@@ -184,6 +181,15 @@ impl Tls {
     pub fn admits_only_its_own(&self) -> bool {
         !self.insecure
             && (self.has_secret() || self.trusted_ca_file.is_some() || self.has_in_memory("trusted_ca_file"))
+    }
+
+    /// True if a listener would admit a client without a certificate, or with any one of a public CA. A transport refuses to listen
+    /// so. `insecure` does not count, because it asks for that.
+    #[must_use]
+    pub fn admits_strangers(&self) -> bool {
+        let checks_names =
+            !self.allowed_cn.is_empty() || !self.allowed_hostname.is_empty() || self.verifier.is_some();
+        !(self.insecure || self.admits_only_its_own() || self.client_cert_auth && checks_names)
     }
 
     fn has_in_memory(&self, setting: &str) -> bool {
@@ -271,6 +277,9 @@ pub enum TlsError {
         if cfg!(feature = "rustls") { "set `Config::tls`" } else { "build raftring with the feature `tls`" }
     )]
     NotConfigured,
+    /// The connection would have no TLS, and needs it.
+    #[error("{0}")]
+    Missing(PlaintextError),
     /// The other end speaks plain HTTP.
     #[error("TLS: the other end speaks plain HTTP: its URL begins with http://")]
     PlainText,

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use raftring::endpoints::GetOptions;
 use raftring::errors::AskError;
-use raftring::{Config, InputSender, Listen, Peers, TokioInputs};
+use raftring::{ClusterId, Config, InputSender, Listen, Peers, TokioInputs};
 use tokio::{sync::oneshot, task::JoinHandle, time::sleep};
 
 use crate::engine::{Command, Engine};
@@ -34,7 +34,8 @@ impl Member {
     async fn start(id: u64, seed: Option<(&str, Store)>) -> Outcome<Self> {
         let listener = TcpListener::bind("127.0.0.1:0")?;
         let url = format!("http://{}", listener.local_addr()?);
-        let mut config = Config::new(id, 0x1000);
+        let cluster = std::env::var("CLUSTER_NAME").unwrap_or_else(|_| env!("CARGO_PKG_NAME").to_owned());
+        let mut config = Config::new(id, ClusterId::from_name(&cluster));
         config.listen = Listen::Listener(listener);
         config.peer_urls = vec![url.clone()];
         let (peers, inputs) = TokioInputs::start(config).await?;

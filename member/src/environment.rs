@@ -19,14 +19,15 @@ const NO_TOKEN_FILE: &str = "the token's file does not exist. Its name is not sh
 
 impl Config {
     /// Sets [`Config::admin_token`] and [`Config::tls`] from the environment variables that `raftring-ctl` reads, too. It also
-    /// sets [`Config::zone`], [`Config::compression`] and [`Config::leader_priority`]. A setting stays as it is if its variables are
-    /// unset or empty. Spaces and line ends around a value are ignored.
+    /// sets [`Config::allow_plaintext`], [`Config::zone`], [`Config::compression`] and [`Config::leader_priority`]. A setting stays
+    /// as it is if its variables are unset or empty. Spaces and line ends around a value are ignored.
     ///
     /// | variable | has |
     /// |---|---|
     /// | `RAFTRING_TOKEN` or `RAFTRING_TOKEN_FILE` | the token, or the path of a file with it |
     /// | `RAFTRING_CERT`, `RAFTRING_KEY`, `RAFTRING_CACERT` | the paths for [`Tls::new`]: all three or none |
     /// | `RAFTRING_SECRET_FILE` | in their place, the path for [`Tls::from_secret_file`] |
+    /// | `RAFTRING_PLAINTEXT` | `allow` |
     /// | `RAFTRING_ZONE` | the zone |
     /// | `RAFTRING_COMPRESSION` | `off`, `zones` or `all` |
     /// | `RAFTRING_LEADER_PRIORITY` | the priority, from 0 to 255 |
@@ -67,6 +68,15 @@ impl Config {
         }
         let trimmed =
             |name| Some(get(name)?.to_string_lossy().trim().to_owned()).filter(|text| !text.is_empty());
+        if let Some(text) = trimmed("RAFTRING_PLAINTEXT") {
+            if !text.eq_ignore_ascii_case("allow") {
+                return wrong(
+                    "allow_plaintext",
+                    &format!("RAFTRING_PLAINTEXT is {text:?}: give allow, or unset it"),
+                );
+            }
+            self.allow_plaintext = true;
+        }
         self.zone = trimmed("RAFTRING_ZONE").or(self.zone);
         if let Some(text) = trimmed("RAFTRING_COMPRESSION") {
             let Some(compression) = Compression::named(&text) else {
@@ -166,6 +176,15 @@ mod tests {
         for wrong in [&files[..2], &both, &both[1..], &[("RAFTRING_TOKEN_FILE", "/dev/zero")]] {
             assert!(matches!(with(wrong), Err(Failure::Config { .. })), "{wrong:?}");
         }
+    }
+
+    #[test]
+    fn only_one_word_allows_plaintext() {
+        let allows = |text| with(&[("RAFTRING_PLAINTEXT", text)]).ok().map(|config| config.allow_plaintext);
+        assert_eq!(
+            ["allow", " Allow\r", "", "deny", "0"].map(allows),
+            [Some(true), Some(true), Some(false), None, None]
+        );
     }
 
     #[test]

@@ -20,7 +20,7 @@ pub(crate) const LEVEL_VARIABLE: &str = "RAFTRING_LOG";
 pub(crate) enum Verbosity {
     Error,
     Warn,
-    /// The events of the history, and the progress of a start.
+    /// The events of the history, the progress of a start, and reloads of the secret or the certificates.
     Notice,
     /// The other lines of the member and of its transport.
     Info,

@@ -56,7 +56,7 @@ impl Vocabulary {
         match event {
             raftring::Event::TlsReloaded { error: Some(error) } => {
                 format!(
-                    "the old certificates and keys stay in use: {}",
+                    "the old secret or certificates stay in use: {}",
                     self.describe_tls_file(error.clone())
                 )
             }

@@ -58,6 +58,8 @@ impl MemberClient {
     pub(crate) fn new(cores: Cores, tls: Option<Tls>) -> Self {
         let mut options = GetOptions::within(TIMEOUT);
         options.tls = tls;
+        // As in etcd, the scheme of each URL decides about its TLS.
+        options.allow_plaintext = true;
         Self { cores, options }
     }
 

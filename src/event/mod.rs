@@ -461,9 +461,9 @@ pub enum Event {
     RequestRefused { from: SocketAddr, refusal: Refusal },
     /// An incoming connection was closed without a response.
     ConnectionDropped { from: SocketAddr, reason: &'static str },
-    /// The TLS handshake with a client failed.
+    /// The TLS handshake with a client failed, or the client needs TLS and has none.
     TlsFailed { from: SocketAddr, error: TlsError },
-    /// The certificates and keys were reloaded, because a file has changed.
+    /// The secret or the certificates were reloaded, because a file has changed.
     TlsReloaded {
         /// Why the new files cannot be used. The old certificates and keys stay in use.
         error: Option<TlsFileError>,

@@ -36,7 +36,7 @@ use crate::transport::{Transport, UntilUp, send_result};
 /// # async fn run(peers: raftring::Peers) -> Result<(), Box<dyn std::error::Error>> {
 /// use raftring::Priority;
 ///
-/// peers.add_peer(2, ["http://10.0.0.2:2380"])?;
+/// peers.add_peer(2, ["https://10.0.0.2:2380"])?;
 /// peers.try_send(2, Priority::Urgent, "vote for me")?;
 /// peers.remove_peer(3);
 /// let is_delivered = peers.stop().await;
@@ -95,7 +95,8 @@ impl Peers {
     /// As for [`ask`](crate::ask), a URL may end with a slash, and `host:port` gets `https://` if this member has TLS.
     ///
     /// # Errors
-    /// If the id is 0 or this member's own, a URL is not like `http://host:port`, or the transport was stopped.
+    /// If the id is 0 or this member's own, a URL is not like `https://host:port` or [needs TLS](crate::Plaintext::check_url), or the
+    /// transport was stopped.
     pub fn add_peer<S: AsRef<str>>(
         &self,
         id: impl Into<MemberId>,

@@ -30,13 +30,14 @@ const WAIT_MAX: Duration = Duration::from_secs(3_600);
 /// ```no_run
 /// use std::sync::mpsc::RecvTimeoutError;
 /// use std::time::{Duration, Instant};
-/// use raftring::{Config, Input, Inputs, Listen, Priority};
+/// use raftring::{ClusterId, Config, Input, Inputs, Listen, Priority, Tls};
 ///
 /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
-/// let mut config = Config::new(1, 0x1000);
+/// let mut config = Config::new(1, ClusterId::from_name("shop-staging"));
 /// config.listen = Listen::Address("10.0.0.1:2380".parse()?);
+/// config.tls = Some(Tls::from_secret_file("cluster.secret"));
 /// let (peers, mut inputs) = Inputs::<Vec<u8>>::start(config)?;
-/// peers.add_peer(2, ["http://10.0.0.2:2380"])?;
+/// peers.add_peer(2, ["https://10.0.0.2:2380"])?;
 /// let mut tick = Instant::now();
 /// loop {
 ///     match inputs.recv_deadline(tick) {

@@ -22,6 +22,7 @@ use super::tls::{Credentials, Halves, Opener, Sealer};
 use super::{options, sys};
 use crate::buf::{Block, Chain, Pool};
 use crate::id::MemberId;
+use crate::plaintext::Plaintext;
 use crate::runtime::core::Core;
 use crate::runtime::driver::{Descriptor, Socket, Stream};
 
@@ -38,6 +39,7 @@ pub(crate) struct Network<'a> {
     pub(crate) local_address: Option<IpAddr>,
     /// For TLS connections; `None` if the transport has no certificate.
     pub(crate) credentials: Option<&'a Credentials>,
+    pub(crate) plaintext: Plaintext,
     #[cfg_attr(
         not(feature = "rustls"),
         expect(dead_code, reason = "only TLS connections have certificates")

@@ -157,8 +157,9 @@ impl PeerUrl {
     }
 }
 
-/// An error may be logged, so it leaves out what precedes an `@`.
-fn without_password(url: &str) -> String {
+/// Returns text that was given as a URL, or as a list of them, without what precedes an `@`. Errors and logs quote only this.
+#[must_use]
+pub fn without_password(url: &str) -> String {
     let Some((front, host)) = url.rsplit_once('@') else { return url.to_owned() };
     let scheme = front.find("://").map_or("", |end| &front[..end + 3]);
     format!("{scheme}***@{host}")

@@ -53,7 +53,9 @@ pub enum AskError {
 ///
 /// ```no_run
 /// # async fn join() -> Result<(), raftring::AskError> {
-/// let members = raftring::ask("http://10.0.0.1:2380", "join http://10.0.0.4:2380", &Default::default()).await?;
+/// let mut options = raftring::GetOptions::default();
+/// options.tls = Some(raftring::Tls::from_secret_file("cluster.secret"));
+/// let members = raftring::ask("https://10.0.0.1:2380", "join https://10.0.0.4:2380", &options).await?;
 /// # Ok(())
 /// # }
 /// ```

@@ -35,11 +35,6 @@ pub fn current() -> String {
 /// A command that runs one test of this program, and shows what it prints.
 pub fn again(test: impl AsRef<str>) -> Command {
     let mut command = Command::new(std::env::current_exe().expect("our own path"));
-    command.args(arguments(test.as_ref()));
+    command.args(["--exact", test.as_ref(), "--include-ignored", "--nocapture"]);
     command
-}
-
-/// The arguments with which this program runs one test, also a long one.
-pub const fn arguments(test: &str) -> [&str; 4] {
-    ["--exact", test, "--include-ignored", "--nocapture"]
 }

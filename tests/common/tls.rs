@@ -8,7 +8,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use raftring::{Config, Tls};
 use raftring_testkit::free_port;
-use rcgen::{BasicConstraints, CertificateParams, CustomExtension, DnType, IsCa, Issuer, KeyPair};
+use rcgen::{
+    BasicConstraints, CertificateParams, CertificateRevocationListParams, CustomExtension, DnType, IsCa,
+    Issuer, KeyIdMethod, KeyPair, RevokedCertParams, date_time_ymd,
+};
 
 /// True if members of tests connect with TLS, unless a test says otherwise.
 pub fn is_requested() -> bool {
@@ -22,6 +25,7 @@ static SECURE: Mutex<BTreeMap<SocketAddr, SocketAddr>> = Mutex::new(BTreeMap::ne
 pub fn listen_beside(config: &mut Config, plain: SocketAddr) -> SocketAddr {
     secure(config);
     config.listen_tls = false;
+    config.allow_plaintext = true;
     let known = SECURE.lock().expect("no panic").get(&plain).copied();
     let address = known.unwrap_or_else(|| free_port(plain.ip()));
     config.listen_urls = vec![format!("https://{address}")];
@@ -154,6 +158,25 @@ impl Authority {
         let key = KeyPair::generate().expect("a key");
         let pem = params.signed_by(&key, &self.issuer).expect("a certificate").pem();
         Self { issuer: Issuer::new(params, key), pem }
+    }
+
+    /// A revocation list with one serial number.
+    pub fn revoke(&self, serial: u64) -> String {
+        let revoked = RevokedCertParams {
+            serial_number: serial.into(),
+            revocation_time: date_time_ymd(2020, 1, 1),
+            reason_code: None,
+            invalidity_date: None,
+        };
+        let list = CertificateRevocationListParams {
+            this_update: date_time_ymd(2020, 1, 1),
+            next_update: date_time_ymd(2100, 1, 1),
+            crl_number: serial.into(),
+            issuing_distribution_point: None,
+            revoked_certs: vec![revoked],
+            key_identifier_method: KeyIdMethod::Sha256,
+        };
+        list.signed_by(&self.issuer).and_then(|list| list.pem()).expect("a list")
     }
 
     /// A certificate for these hosts, and its key.

@@ -51,6 +51,7 @@ fn urls(member: usize) -> [String; 2] {
 fn start_member(index: usize, plan: &Plan) -> (Member, Option<Engine>) {
     let application = Application { member: index, group: None };
     let mut config = Config::new(IDS[index], CLUSTER);
+    config.allow_plaintext = true;
     config.peer_urls = urls(index).into();
     config.links = !plan.lacks_links[index];
     // The response to a probe has the time of day, which no seed repeats.

@@ -131,7 +131,6 @@ fn config(application: &Application, address: SocketAddr, tls: Option<&Tls>) -> 
     let setup = application.setup;
     let mut config = Config::new(setup.id, CLUSTER);
     config.listen = Listen::Address(address);
-    config.listen_tls = tls.is_some();
     config.tls = tls.cloned();
     if setup.compresses {
         config.compression = Compression::All;

@@ -80,7 +80,9 @@ fn members_talk_over_ipv6() {
     two.add(&one);
     talk(&one, &two);
     // A member that listens on all addresses is reached by either address family.
-    let three = start(3, &cores, at("[::]:0"));
+    let three = Member::start(3, &cores, "[::]:0".parse().expect("an address"), |config| {
+        config.allow_plaintext = true;
+    });
     let port = three.transport().local_addr().expect("it listens").port();
     for (member, host) in [(&one, "[::1]"), (&two, "127.0.0.1")] {
         let url = format!("http://{host}:{port}");

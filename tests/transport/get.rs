@@ -278,7 +278,10 @@ fn a_member_is_asked_at_an_address_with_a_zone() {
         let port = listener.local_addr().expect("bound").port();
         let answer = b"HTTP/1.1 200 OK\r\n\r\nzone";
         thread::spawn(move || talk(listener.accept().expect("a client").0, answer, Then::Close));
-        let reply = ask(&cores, &format!("http://[{address}%25{zone}]:{port}")).expect("an answer");
+        let mut options = GetOptions::within(PATIENCE);
+        options.allow_plaintext = true;
+        let url = format!("http://[{address}%25{zone}]:{port}");
+        let reply = get(&cores, &options, &url, "/members").expect("an answer");
         assert_eq!(reply.body, b"zone");
         asked += 1;
     }

@@ -1,59 +1,30 @@
 //! Networks with unresponsive addresses and paths, each in its own namespaces, and the socket options passed
 //! to the kernel.
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::Write;
-use std::net::{ToSocketAddrs, UdpSocket};
+use std::net::{TcpListener, ToSocketAddrs, UdpSocket};
 use std::os::fd::AsFd;
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::time::Duration;
 
 use crate::common::{CORE_OPERATIONS, Member, NEVER, Pair, app, core_stats, own_process};
 use raftring::raftpb::{Message, MessageType, Snapshot, SnapshotMetadata};
 use raftring::snapshot::FileSource;
 use raftring::{
-    Config, Cores, CoresConfig, Direction, Event, RoundTripper, SnapshotError, SnapshotStatus, Via,
+    AskError, Config, Cores, CoresConfig, DialError, Direction, Event, GetError, GetOptions, MemberId,
+    RoundTripper, SnapshotError, SnapshotStatus, TlsError, Via, blocking_ask, get,
 };
-use raftring_testkit::{Need, PATIENCE, skip, wait_until};
+use raftring_testkit::{Need, PATIENCE, is_isolated, run_isolated, skip, wait_until};
 use rustix::process::{PidfdFlags, PidfdGetfdFlags, getpid, pidfd_getfd, pidfd_open};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use socket2::{SockRef, Type};
 
-/// Contains the outer network namespace when [`is_isolated`] has restarted the test.
-const OUTSIDE: &str = "RAFTRING_TEST_OUTSIDE";
-
-/// Restarts the test in its own network and mount namespaces and returns true there, so that it cannot affect
-/// the machine's network or files.
-fn is_isolated() -> bool {
-    let namespace = std::fs::read_link("/proc/self/ns/net").expect("a namespace");
-    if let Some(outside) = std::env::var_os(OUTSIDE) {
-        assert_ne!(outside, namespace.as_os_str(), "{OUTSIDE} is for this test alone");
-        run("ip link set lo up");
-        return true;
-    }
-    let unshare = |program| {
-        let mut command = Command::new("unshare");
-        command.args(["--net", "--mount"]).arg(program);
-        command
-    };
-    let mut probe = unshare("ip".as_ref());
-    let probe = probe.args(["link", "add", "silent", "type", "bridge"]).stderr(Stdio::null()).status();
-    if !probe.is_ok_and(|status| status.success()) {
-        skip(Need::NetworkNamespaces, "no network namespaces here (they need root and iproute2)");
-        return false;
-    }
-    let mut again = unshare(std::env::current_exe().expect("a test").as_os_str());
-    again.args(own_process::arguments(&own_process::current())).env(OUTSIDE, namespace);
-    assert!(again.status().expect("it was started before").success(), "it failed in its namespaces");
-    false
-}
-
-/// Runs a command; only used inside the test's namespaces.
-fn run(command: &str) {
-    let mut words = command.split(' ');
-    let status = Command::new(words.next().expect("a program")).args(words).status();
-    assert!(status.expect("it is installed").success(), "{command}");
+/// The networks of these tests are their own.
+fn trust_network(config: &mut Config) {
+    config.allow_plaintext = true;
 }
 
 #[test]
@@ -63,7 +34,7 @@ fn the_unspecified_ipv6_address_accepts_ipv4_whatever_the_default_is() {
     }
     std::fs::write("/proc/sys/net/ipv6/bindv6only", "1").expect("a setting of this network namespace");
     let cores = Cores::start(&CoresConfig::unpinned(1)).expect("cores start");
-    let member = Member::start(1, &cores, "[::]:0".parse().expect("an address"), |_| ());
+    let member = Member::start(1, &cores, "[::]:0".parse().expect("an address"), trust_network);
     let port = member.transport().local_addr().expect("it listens").port();
     for host in ["127.0.0.1", "::1"] {
         std::net::TcpStream::connect((host, port)).expect(host);
@@ -92,8 +63,10 @@ fn a_link_that_the_senders_own_firewall_drops_is_replaced_without_a_timeout() {
     assert_eq!(one.transport().until_linked(2, raftring::StreamKind::Msgapp).wait(PATIENCE), Ok(()));
     // With unacknowledged bytes, the kernel would retransmit instead of probing.
     std::thread::sleep(Duration::from_millis(500));
-    run("nft add table ip fault; add chain ip fault out { type filter hook output priority 0; }");
-    run("nft add rule ip fault out tcp flags syn ct mark set 1; add rule ip fault out ct mark != 1 drop");
+    run_isolated("nft add table ip fault; add chain ip fault out { type filter hook output priority 0; }");
+    run_isolated(
+        "nft add rule ip fault out tcp flags syn ct mark set 1; add rule ip fault out ct mark != 1 drop",
+    );
     one.try_send(2, raftring::Priority::Bulk, "lost").expect("the link is up");
     while !matches!(inputs.recv_timeout(PATIENCE).expect("an input"), raftring::Input::Loss { .. }) {}
     wait_until("the transport has found the link dead, and not the kernel", || {
@@ -110,12 +83,12 @@ const SILENT: [&str; 2] = ["2001:db8::2", "2001:db8::3"];
 /// Makes `two.test` resolve to an unresponsive address and then to a working one, and `silent.test` to two
 /// unresponsive ones.
 fn name_silent_addresses() {
-    run(&format!("ip addr add {ALIVE}/32 dev lo"));
-    run("ip link add silent type bridge");
-    run("ip addr add 2001:db8::1/64 dev silent nodad");
-    run("ip link set silent up");
+    run_isolated(&format!("ip addr add {ALIVE}/32 dev lo"));
+    run_isolated("ip link add silent type bridge");
+    run_isolated("ip addr add 2001:db8::1/64 dev silent nodad");
+    run_isolated("ip link set silent up");
     for address in SILENT {
-        run(&format!("ip neigh add {address} lladdr 02:00:00:00:00:02 dev silent nud permanent"));
+        run_isolated(&format!("ip neigh add {address} lladdr 02:00:00:00:00:02 dev silent nud permanent"));
     }
     let names = [(ALIVE, "two"), (SILENT[0], "two"), (SILENT[0], "silent"), (SILENT[1], "silent")];
     let lines: String = names.iter().map(|(address, name)| format!("{address} {name}.test\n")).collect();
@@ -130,9 +103,63 @@ fn replace_file(path: &str, text: &str) -> File {
     let own = std::env::temp_dir().join(format!("raftring-file-{}", std::process::id()));
     let mut file = File::options().create_new(true).append(true).open(&own).expect("a file");
     file.write_all(text.as_bytes()).expect("room");
-    run(&format!("mount --bind {} {path}", own.display()));
+    run_isolated(&format!("mount --bind {} {path}", own.display()));
     std::fs::remove_file(&own).expect("it is ours");
     file
+}
+
+/// Undoes what a run over TLS has set.
+fn without_tls(config: &mut Config) {
+    config.tls = None;
+    config.listen_urls.clear();
+    config.allow_plaintext = false;
+}
+
+#[test]
+fn without_tls_a_name_counts_by_what_it_resolves_to() {
+    if !is_isolated() {
+        return;
+    }
+    run_isolated(&format!("ip addr add {ALIVE}/32 dev lo"));
+    let mut hosts = replace_file("/etc/hosts", &format!("127.0.0.1 near.test\n{ALIVE} far.test\n"));
+    let cores = Cores::start(&CoresConfig::unpinned(1)).expect("cores start");
+    let member = Member::start(1, &cores, "127.0.0.1:0".parse().expect("an address"), without_tls);
+    let transport = member.transport();
+    assert_eq!(transport.add_peer(2, ["http://near.test:2380"]), Ok(()));
+    wait_until("a lookup is quick enough", || transport.update_peer(2, ["http://far.test:2380"]).is_err());
+
+    let stranger = TcpListener::bind((ALIVE, 2380)).expect("the namespace is ours");
+    assert_eq!(transport.add_peer(3, ["http://later.test:2380"]), Ok(()));
+    hosts.write_all(format!("{ALIVE} later.test\n").as_bytes()).expect("room");
+    wait_until("the dial is refused", || {
+        member.application.saw(|event| {
+            matches!(
+                event,
+                Event::DialFailed { peer: MemberId(3), error: DialError::Tls(TlsError::Missing(_)), .. }
+            )
+        })
+    });
+    let asked = blocking_ask("far.test:2380", "?", &GetOptions::within(PATIENCE));
+    assert_matches!(asked, Err(AskError::Request(GetError::Tls(TlsError::Missing(_)))));
+    stranger.set_nonblocking(true).expect("a socket");
+    assert!(stranger.accept().is_err(), "it was dialled");
+    assert!(transport.stop().wait(PATIENCE));
+}
+
+#[test]
+fn without_tls_a_loopback_port_serves_no_client_of_a_network() {
+    if !is_isolated() {
+        return;
+    }
+    run_isolated(&format!("ip addr add {ALIVE}/32 dev lo"));
+    let cores = Cores::start(&CoresConfig::unpinned(1)).expect("cores start");
+    let member = Member::start(1, &cores, "127.0.0.1:2380".parse().expect("an address"), without_tls);
+    for (source, is_served) in [("127.0.0.2", true), (ALIVE, false)] {
+        let mut options = GetOptions::within(PATIENCE);
+        options.local_address = source.parse().ok();
+        assert_eq!(get(&cores, &options, "http://127.0.0.1:2380", "/raft/probing").is_ok(), is_served);
+    }
+    assert!(member.transport().stop().wait(PATIENCE));
 }
 
 #[test]
@@ -210,6 +237,7 @@ fn a_name_with_an_unresponsive_first_address_is_reached_at_the_next() {
     let address = format!("{ALIVE}:0").parse().expect("an address");
     let [one, two] = [1, 2].map(|id| {
         Member::start(id, &cores, address, |config| {
+            trust_network(config);
             config.probe_interval = Some(Duration::from_secs(1));
             // Long, so that no attempt times out in this test.
             config.dial_timeout = NEVER;
@@ -326,19 +354,19 @@ fn the_tcp_user_timeout_follows_the_settings() {
 /// Starts member 2 in a network namespace `far`, connected through a bridge.
 fn start_far_away(adjust: fn(&mut Config)) -> (Cores, Member) {
     // `ip netns` stores names of namespaces there.
-    run("mount -t tmpfs tmpfs /run");
-    run("ip netns add far");
-    run("ip link add bridge type bridge");
-    run("ip link add near type veth peer name near-port");
-    run("ip link add far-port type veth peer name far netns far");
-    run("ip addr add 192.0.2.1/24 dev near");
-    run("ip -n far addr add 192.0.2.2/24 dev far");
-    run("ip link set near-port master bridge");
-    run("ip link set far-port master bridge");
+    run_isolated("mount -t tmpfs tmpfs /run");
+    run_isolated("ip netns add far");
+    run_isolated("ip link add bridge type bridge");
+    run_isolated("ip link add near type veth peer name near-port");
+    run_isolated("ip link add far-port type veth peer name far netns far");
+    run_isolated("ip addr add 192.0.2.1/24 dev near");
+    run_isolated("ip -n far addr add 192.0.2.2/24 dev far");
+    run_isolated("ip link set near-port master bridge");
+    run_isolated("ip link set far-port master bridge");
     for link in ["bridge", "near", "near-port", "far-port"] {
-        run(&format!("ip link set {link} up"));
+        run_isolated(&format!("ip link set {link} up"));
     }
-    run("ip -n far link set far up");
+    run_isolated("ip -n far link set far up");
     let start = move || {
         let far = File::open("/run/netns/far").expect("it was added");
         move_into_link_name_space(far.as_fd(), Some(LinkNameSpaceType::Network)).expect("it may");
@@ -356,6 +384,7 @@ fn streams_survive_an_outage_shorter_than_the_configured_timeouts() {
         return;
     }
     let adjust = |config: &mut Config| {
+        trust_network(config);
         (config.read_timeout, config.write_timeout) = (PATIENCE, PATIENCE);
         config.probe_interval = None;
     };
@@ -370,11 +399,11 @@ fn streams_survive_an_outage_shorter_than_the_configured_timeouts() {
             events.iter().filter(|event| matches!(event, Event::StreamUp { .. })).count() >= 4
         });
     }
-    run("ip link set far-port nomaster");
+    run_isolated("ip link set far-port nomaster");
     assert_eq!(one.transport().send([app(1, 1)]).accepted, 1);
     // With default settings a stream would end after 5 s without data and an idle connection after 6 s.
     assert!(two.application.next(Duration::from_secs(8)).is_none(), "nothing gets through");
-    run("ip link set far-port master bridge");
+    run_isolated("ip link set far-port master bridge");
     assert_eq!(two.application.next(PATIENCE).expect("it arrives").origin.via, Via::Msgapp);
     for member in [&one, &two] {
         let down = |event: &Event| matches!(event, Event::ReaderDown { .. } | Event::WriterDown { .. });

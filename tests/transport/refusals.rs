@@ -84,7 +84,10 @@ fn an_address_in_use_is_refused_at_once_and_named() {
     let address = taken.local_addr().expect("it is bound");
     let said = refused(|c| c.listen = Listen::Address(address));
     assert_says(&said, &[&address.to_string(), "in use", "port 0"]);
-    let said = refused(|c| c.listen = Listen::Address("192.0.2.1:2380".parse().expect("an address")));
+    let said = refused(|c| {
+        c.listen = Listen::Address("192.0.2.1:2380".parse().expect("an address"));
+        c.allow_plaintext = true;
+    });
     assert_says(&said, &["192.0.2.1:2380", "address of this machine"]);
 }
 
@@ -161,8 +164,8 @@ fn an_invalid_peer_is_rejected() {
     let cores = cores();
     let transport = Transport::start(Config::new(1, 2), &cores, Application::new()).expect("it starts");
     let refused = |id: u64, url: &str| transport.add_peer(id, [url]).expect_err("a wrong peer").to_string();
-    assert_says(&refused(0, "http://10.0.0.2:2380"), &["0 is not a valid id", "give the member's id"]);
-    assert_says(&refused(1, "http://10.0.0.1:2380"), &["this member itself", "leave it out"]);
+    assert_says(&refused(0, "http://127.0.0.2:2380"), &["0 is not a valid id", "give the member's id"]);
+    assert_says(&refused(1, "http://127.0.0.1:2380"), &["this member itself", "leave it out"]);
     assert_says(&refused(2, "10.0.0.2:2380"), &["10.0.0.2:2380", "http://"]);
     assert_says(&refused(2, "http://h\r\nX-Evil: 1:2"), &["\\r\\n", "host and port"]);
     assert_says(&refused(2, "https://10.0.0.2:2380"), &["TLS needs a certificate: set `tls`"]);
@@ -171,7 +174,7 @@ fn an_invalid_peer_is_rejected() {
     assert!(matches!(transport.add_peer(2, none), Err(PeerError::Url(_))));
     assert!(transport.update_peer(2, ["nonsense"]).is_err());
     assert!(transport.stop().wait(PATIENCE));
-    assert_says(&refused(2, "http://10.0.0.2:2380"), &["stopped"]);
+    assert_says(&refused(2, "http://127.0.0.2:2380"), &["stopped"]);
 }
 
 #[test]
@@ -196,10 +199,10 @@ fn all_methods_may_be_called_after_stop() {
     cores.stop();
     assert!(transport.remove_all_peers().wait(PATIENCE));
     assert!(transport.remove_peer(2).wait(PATIENCE));
-    assert!(transport.add_remote(2, ["http://10.0.0.2:2380"]).is_err());
+    assert!(transport.add_remote(2, ["http://127.0.0.2:2380"]).is_err());
     assert!(transport.move_peer(2, 0).is_err());
     assert!(
-        transport.update_peer(2, ["http://10.0.0.2:2380"]).is_ok(),
+        transport.update_peer(2, ["http://127.0.0.2:2380"]).is_ok(),
         "updating an unknown peer is ignored"
     );
     let calls: [fn(&Transport); 4] =

@@ -213,12 +213,12 @@ fn an_invalid_remote_is_rejected() {
     let setup = Setup::start();
     let transport = setup.one.transport();
     for id in [0, 1] {
-        let refused = transport.add_remote(id, ["http://10.0.0.1:2380"]);
+        let refused = transport.add_remote(id, ["http://127.0.0.1:2380"]);
         assert!(matches!(refused, Err(PeerError::Id { id: wrong, .. }) if wrong == MemberId(id)));
     }
     assert!(matches!(transport.add_remote(9, ["10.0.0.1:2380"]), Err(PeerError::Url(_))));
     assert!(transport.stop().wait(PATIENCE));
-    assert!(matches!(transport.add_remote(9, ["http://10.0.0.1:2380"]), Err(PeerError::Stopped)));
+    assert!(matches!(transport.add_remote(9, ["http://127.0.0.1:2380"]), Err(PeerError::Stopped)));
 }
 
 /// Protocol section 8.7: raft does not know remotes, so it gets no reports about them except for snapshots,

@@ -17,6 +17,8 @@ use crate::meter::{LEADER, LEADER_CPU, Meter};
 fn config() -> Config {
     let mut config = Config::new(LEADER, 0x1000);
     config.listen = Listen::Address(([127, 0, 0, 1], 0).into());
+    // The followers are in a network namespace of this benchmark.
+    config.allow_plaintext = true;
     config.probe_interval = None;
     config
 }

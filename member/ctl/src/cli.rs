@@ -1,5 +1,6 @@
 //! The command line. Comments of fields and variants are the help texts.
 
+use std::convert::Infallible;
 use std::env;
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -70,6 +71,11 @@ fn refuse_flags_as_values(arguments: &[OsString]) -> Result<(), clap::Error> {
     Ok(())
 }
 
+/// A shell that has read a file of variables with CRLF leaves a carriage return at the end of each value.
+fn trimmed(text: &str) -> Result<String, Infallible> {
+    Ok(text.trim().to_owned())
+}
+
 fn has_name(flag: &Arg, name: &str) -> bool {
     let mut long_names = flag.get_long().into_iter().chain(flag.get_all_aliases().into_iter().flatten());
     long_names.any(|long| name.strip_prefix("--") == Some(long))
@@ -82,6 +88,7 @@ fn has_name(flag: &Arg, name: &str) -> bool {
 pub(crate) struct Connection {
     /// Peer URLs of any members, separated by commas. One that responds is enough
     #[arg(long, short, global = true, env = "RAFTRING_ENDPOINTS", value_name = "URLS", alias = "endpoint")]
+    #[arg(hide_env_values = true)]
     pub(crate) endpoints: Vec<String>,
     /// The members' admin token. Other users can see arguments, so prefer the variable RAFTRING_TOKEN
     #[arg(long, global = true, conflicts_with = "token_file", allow_hyphen_values = true)]
@@ -247,7 +254,7 @@ pub(crate) enum Command {
         /// The backup, or - for standard input
         file: PathBuf,
         /// Also check that it is of the cluster with this name
-        #[arg(long)]
+        #[arg(long, value_parser = trimmed)]
         name: Option<String>,
         /// Require only the shards of this part, such as 2/6
         #[arg(long, value_name = "K/N")]
@@ -329,7 +336,7 @@ pub(crate) struct Conditions {
 #[derive(Args)]
 pub(crate) struct Restore {
     /// The name of the cluster that was backed up
-    #[arg(long)]
+    #[arg(long, value_parser = trimmed)]
     pub(crate) name: String,
     /// The backup, or - for standard input
     pub(crate) file: PathBuf,

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use raftring_member::raftring::{
-    Cores, CoresConfig, GetError, GetOptions, GetReply, Tls, TlsError, get, post,
+    Cores, CoresConfig, GetError, GetOptions, GetReply, PlaintextError, Tls, TlsError, get, post,
 };
 use raftring_member::{Failure, MEMBERS_MAX, read_token};
 
@@ -20,6 +20,12 @@ pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 pub(crate) const NEEDS_CERTIFICATE: &str = "https needs --cert, --key and --cacert, or --secret-file";
 
+const TOKEN_IS_EXPOSED: &str = "the token would cross the network in plain text: move the cluster to https, and give \
+    --secret-file, or on a trusted network set RAFTRING_PLAINTEXT=allow";
+
+const BYPASSES_TLS: &str =
+    "this URL would bypass TLS: write https://, or during the move to https set RAFTRING_PLAINTEXT=allow";
+
 #[derive(Clone)]
 pub(crate) struct Client {
     /// The endpoints are in the user's order, and each is listed once.
@@ -29,6 +35,8 @@ pub(crate) struct Client {
     pub(crate) options: GetOptions,
     /// How long an order may run at a member that responds. Without a limit, the member decides.
     pub(crate) order_time_max: Option<Duration>,
+    /// RAFTRING_PLAINTEXT is `allow`.
+    allows_plaintext: bool,
     cores: Cores,
 }
 
@@ -54,11 +62,20 @@ impl Client {
         if !(1..=MEMBERS_MAX).contains(&endpoints.len()) {
             return Err(Exit::Usage.because(format!(
                 "give the peer URLs of 1 to {MEMBERS_MAX} members with --endpoints or RAFTRING_ENDPOINTS, like \
-                 http://10.0.0.1:2380"
+                 https://10.0.0.1:2380"
             )));
         }
         let cores = Cores::start(&CoresConfig::unpinned(1)).map_err(|error| Exit::Failed.because(error))?;
-        Ok(Self { endpoints, token: token(settings)?, options, order_time_max: None, cores })
+        let allows_plaintext =
+            variable("RAFTRING_PLAINTEXT").is_some_and(|it| it.eq_ignore_ascii_case("allow"));
+        Ok(Self {
+            endpoints,
+            token: token(settings)?,
+            options,
+            order_time_max: None,
+            allows_plaintext,
+            cores,
+        })
     }
 
     pub(crate) fn with_order_time_max(&self, time: Duration) -> Self {
@@ -77,9 +94,13 @@ impl Client {
         if url.starts_with("https:") && options.tls.is_none() {
             return Err(unsent(Exit::Unauthorized.because(NEEDS_CERTIFICATE)));
         }
+        let mut options = options.clone();
+        // A request without credentials reads only what the member shows to any client.
+        let has_credentials = options.tls.is_some() || options.bearer_token.is_some();
+        options.allow_plaintext = self.allows_plaintext || !has_credentials;
         let reply = match body {
-            Some(body) => post(&self.cores, options, url, path, body.as_bytes()),
-            None => get(&self.cores, options, url, path),
+            Some(body) => post(&self.cores, &options, url, path, body.as_bytes()),
+            None => get(&self.cores, &options, url, path),
         };
         reply.map_err(|error| match error {
             GetError::Connect(cause) => unsent(Exit::Unreachable.because(cause)),
@@ -97,6 +118,16 @@ impl Client {
             }
             GetError::Tls(TlsError::Refused(cause)) => {
                 unsent(Exit::Unauthorized.because(format!("it refuses the certificate of --cert, which must be of its CA and valid for your address: {cause}")))
+            }
+            GetError::Tls(TlsError::Missing(PlaintextError::BeyondLoopback)) => {
+                unsent(Exit::Unauthorized.because(TOKEN_IS_EXPOSED))
+            }
+            GetError::Tls(TlsError::Missing(PlaintextError::BesideTls)) => {
+                let problem = Exit::Unauthorized.because(BYPASSES_TLS);
+                unsent(Problem { may_try_https: true, ..problem })
+            }
+            GetError::Tls(TlsError::PlainText) if !self.allows_plaintext => {
+                unsent(Exit::Unreachable.because(format!("{error}, and needs RAFTRING_PLAINTEXT=allow")))
             }
             GetError::Tls(TlsError::PlainText | TlsError::Required) => {
                 unsent(Exit::Unreachable.because(error))

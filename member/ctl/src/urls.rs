@@ -6,8 +6,11 @@ use crate::exit::{Exit, Problem};
 
 /// Splits lists at commas, semicolons and spaces, and drops the quotes and brackets of a list that was copied from a file.
 pub(crate) fn split(lists: &[String]) -> impl Iterator<Item = &str> {
-    let items =
-        lists.iter().flat_map(|list| list.split(|c: char| c.is_whitespace() || ",;\"'\u{feff}".contains(c)));
+    let items = lists.iter().flat_map(|list| {
+        // A password may have a separator. Such a list stays whole, so that its error hides all of the password.
+        let is_split = !list.contains('@');
+        list.split(move |c: char| is_split && (c.is_whitespace() || ",;\"'\u{feff}".contains(c)))
+    });
     items.filter(|item| !matches!(*item, "" | "[" | "]"))
 }
 
@@ -17,7 +20,9 @@ pub(crate) fn complete(text: &str, scheme: &str) -> Result<String, Problem> {
     let whole = match text.strip_prefix(':').unwrap_or(text).parse::<u64>() {
         Ok(port) => format!("{scheme}://localhost:{port}"),
         Err(_) if has_scheme(text) => text.to_owned(),
-        Err(_) if text.contains(':') && !text.ends_with(']') => format!("{scheme}://{text}"),
+        Err(_) if text.contains('@') || text.contains(':') && !text.ends_with(']') => {
+            format!("{scheme}://{text}")
+        }
         Err(_) => {
             return Err(
                 Exit::Usage.because(format!("{text:?} has no port: write it like {scheme}://10.0.0.1:2380"))
@@ -86,6 +91,15 @@ mod tests {
             "u:p@a:1",
         ] {
             assert_eq!(complete(text, "http").map_err(|problem| problem.exit), Err(Exit::Usage), "{text}");
+        }
+    }
+
+    #[test]
+    fn no_error_quotes_a_password() {
+        for list in ["http://u:hunter2@a:1", "u:hunter2@[::1]", "hunter2@a", "a:1,http://u:hunter2;x y@b:2"] {
+            let lists = [list.to_owned()];
+            let problem = split(&lists).find_map(|text| complete(text, "http").err()).expect(list);
+            assert!(!problem.message.contains("hunter2"), "{}", problem.message);
         }
     }
 

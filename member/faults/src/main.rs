@@ -78,6 +78,8 @@ fn restore(backup: &str, volume: &Path, url: &str) -> Result<(), Failure> {
 fn run(volume: &Path, url: &str, client_address: &str, members: &[String]) -> Result<(), Failure> {
     let settings = Settings::from_environment();
     let mut config = Config::new(CLUSTER, url, members);
+    // The members have their own network namespaces.
+    config.allow_plaintext = true;
     config.votes = !settings.replica;
     config.log_bytes = settings.log_bytes.unwrap_or(config.log_bytes);
     config.timeout = settings.timeout.unwrap_or(config.timeout);

@@ -19,7 +19,7 @@ pub(crate) const USAGE: &str = "usage: raftring-service                    runs 
 
 KV_CLUSTER               the name of the cluster
 KV_DIR                   the data directory
-KV_URL                   where the other members reach this one, such as http://10.0.0.1:2380
+KV_URL                   where the other members reach this one, such as https://10.0.0.1:2380
 KV_MEMBERS               the URLs of the members, separated by commas
 
 Optional:
@@ -34,6 +34,8 @@ KV_TIMEOUT_MS            how long a request waits for the cluster (5000)
 KV_ELECTION_TIMEOUT_MS   the election timeout (1000)
 KV_LOG_BYTES             the bytes of writes between two checkpoints (67108864)
 KV_HISTORY_BYTES         the most bytes of history for watches; only once no member runs 0.3.0 (no limit)
+RAFTRING_SECRET_FILE     a file with the cluster's secret, for https:// without certificates
+RAFTRING_PLAINTEXT       allow, for http:// beyond loopback on a trusted network
 RAFTRING_TOKEN           the token for raftring-ctl at the peer port (none: its changes and backups need TLS)
 RAFTRING_TOKEN_FILE      a file with that token";
 

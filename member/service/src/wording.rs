@@ -6,12 +6,14 @@ use raftring_member::{Cure, Error, Failure};
 pub(crate) fn vocabulary(name: &str) -> Option<&'static str> {
     Some(match name {
         "admin_token" => "RAFTRING_TOKEN",
+        "allow_plaintext" => "RAFTRING_PLAINTEXT=allow",
         "election_timeout" => "KV_ELECTION_TIMEOUT_MS",
         "leader_priority" => "RAFTRING_LEADER_PRIORITY",
         "listen" => "KV_PEER_LISTEN",
         "log_bytes" => "KV_LOG_BYTES",
         "members" => "KV_MEMBERS",
         "name" => "KV_CLUSTER",
+        "secret_file" => "RAFTRING_SECRET_FILE",
         "timeout" => "KV_TIMEOUT_MS",
         "tls" => "KV_TLS_DIR",
         "url" => "KV_URL",

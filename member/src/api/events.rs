@@ -9,6 +9,7 @@ use raftring::{
 
 use crate::config::no_observer_set;
 use crate::error::lock;
+use crate::stderr::NOTICE;
 use crate::{Config, Failure, MEMBERS_MAX};
 
 impl Config {
@@ -21,6 +22,10 @@ impl Config {
             let log = move |line: &LogLine<'_>| match lock(&outages).level(line.event, line.left_out) {
                 Level::Error => slog::error!(logger, "{}", line),
                 Level::Warn => slog::warn!(logger, "{}", line),
+                // Each step of a rotation waits for this line.
+                _ if matches!(line.event, Event::TlsReloaded { .. }) => {
+                    slog::info!(logger, #NOTICE, "{}", line)
+                }
                 Level::Info | Level::Debug => slog::info!(logger, "{}", line),
             };
             let observer = LogObserver::spawn(Level::Info, log)

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raft::{RawNode, StateRole};
+use raftring::Plaintext;
 use raftring::raftpb::ConfChangeType;
 
 use super::peers::{Peers, Reporting};
@@ -74,6 +75,7 @@ pub(crate) struct RaftState {
     pub(super) limits: ResourceLimits,
     warnings: Warnings,
     pub(super) vocabulary: Vocabulary,
+    pub(super) plaintext: Plaintext,
     /// The highest protocol that this member speaks. The cluster uses this or a lower one.
     pub(super) protocol: u32,
     /// The highest version of the application that this member supports.
@@ -122,6 +124,7 @@ impl RaftState {
             limits: ResourceLimits::whole(config.log_bytes, volume_bytes),
             warnings: Warnings::new(config.logger.clone()),
             vocabulary: config.vocabulary,
+            plaintext: config.plaintext(),
             protocol: config.protocol,
             app_version: config.app_version,
             now,
@@ -169,6 +172,11 @@ impl RaftState {
 
     pub(super) fn warn(&self, warning: Warning, text: impl FnOnce() -> String) {
         self.warnings.log(warning, self.now.elapsed, text);
+    }
+
+    /// Refuses the URL of a member that would bypass this member's TLS.
+    pub(super) fn check_scheme_of(&self, url: &str) -> Result<(), String> {
+        self.vocabulary.check_scheme_of(url, self.plaintext)
     }
 
     pub(super) const fn logger(&self) -> &slog::Logger {

@@ -15,6 +15,7 @@ pub(super) enum Warning {
     DiskHangs,
     DiskIsBack,
     JoinerIsOutdated,
+    JoinerLacksTls,
     NoLink,
     NotReached,
     ProbeFails,

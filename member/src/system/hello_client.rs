@@ -19,6 +19,7 @@ impl HelloClient {
     pub(super) fn new(config: &Config, cores: &Cores) -> Self {
         let mut options = GetOptions::within(ANSWER_TIMEOUT);
         options.tls = config.tls.clone();
+        options.allow_plaintext = config.allow_plaintext;
         options.body_bytes_max = HELLO_BYTES_MAX;
         Self { cores: cores.clone(), options }
     }

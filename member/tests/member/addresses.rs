@@ -1,5 +1,6 @@
 //! Members behind mapped ports, host names and load balancers.
 
+use std::assert_matches;
 use std::net::{Ipv6Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::mpsc::channel;
 use std::{io, thread};
@@ -46,9 +47,9 @@ fn members_listen_behind_mapped_ports() {
 #[test]
 fn a_url_with_the_address_of_another_machine_names_the_setting() {
     let site = Site::new(1);
-    let failure = site
-        .try_open(0, Config::new("words", "http://192.0.2.1:2380", [""; 0]))
-        .expect_err("no such address");
+    let mut config = Config::new("words", "http://192.0.2.1:2380", [""; 0]);
+    config.allow_plaintext = true;
+    let failure = site.try_open(0, config).expect_err("no such address");
     assert!(matches!(&failure, Failure::Start(text) if text.contains("set `listen`")), "{failure}");
 }
 
@@ -58,9 +59,10 @@ fn a_member_whose_name_does_not_resolve_yet_listens_on_both_families() {
     drop(free);
     let port = free_port(Ipv6Addr::UNSPECIFIED).port();
     let site = Site::new(1);
-    let _member = site
-        .try_open(0, Config::new("words", format!("http://later.invalid:{port}"), [""; 0]))
-        .expect("a member");
+    let mut config = Config::new("words", format!("http://later.invalid:{port}"), [""; 0]);
+    assert_matches!(site.try_open(0, config.clone()), Err(Failure::Config { setting: "url", .. }));
+    config.allow_plaintext = true;
+    let _member = site.try_open(0, config).expect("a member");
     assert!(["::1", "127.0.0.1"].into_iter().all(|host| TcpStream::connect((host, port)).is_ok()));
 }
 

@@ -1,12 +1,13 @@
 //! With TLS only a process with a certificate joins, and certificates are rotated while the members run.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::sync::mpsc::channel;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use std::{fs, thread};
 
 use raftring_member::raftring::{Cores, CoresConfig, Event, GetOptions, Tls, get};
-use raftring_member::{Config, Error, Member, Refusal};
+use raftring_member::{Config, Error, Failure, Member, Refusal};
 use raftring_testkit::{PATIENCE, eventually};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, date_time_ymd};
 
@@ -194,6 +195,7 @@ fn a_move_to_https_is_complete_only_with_a_certificate_that_the_others_accept() 
     let config = |at, tls: &Tls| {
         let mut config = site.config(at);
         config.tls = Some(tls.clone());
+        config.allow_plaintext = true;
         config
     };
     // A new cluster has one scheme.
@@ -203,6 +205,11 @@ fn a_move_to_https_is_complete_only_with_a_certificate_that_the_others_accept() 
     drop(third);
     let mut moved = config(2, &expired);
     moved.url = url(&site, 2);
+    // The lists may be up to date, but the membership has plain URLs.
+    let mut too_early = moved.clone();
+    too_early.members = Vec::from_iter((0..3).map(|at| url(&site, at)));
+    too_early.allow_plaintext = false;
+    assert_matches!(site.try_open(2, too_early), Err(Failure::Config { setting: "tls", .. }));
     let log = Log::of(&mut moved);
     let _third = site.try_open(2, moved).expect("a member");
     log.wait_for("no other member has reached this one");
@@ -226,6 +233,7 @@ fn a_cluster_moves_from_http_to_https_and_no_write_fails() {
         eventually(|| members.iter().all(|member| member.status().can_lose_voter));
         let mut config = site.config(at);
         config.tls = Some(tls.clone());
+        config.allow_plaintext = true;
         let (log, other) = (Log::of(&mut config), members[(at + 1) % 3].clone());
         if moves {
             config.url = url(&site, at);
@@ -246,4 +254,30 @@ fn a_cluster_moves_from_http_to_https_and_no_write_fails() {
     }
     eventually(|| members[0].status().voters == [0, 1, 2].map(|at| url(&site, at)));
     assert!((0..3).all(|at| !responds(&cores, &site.url(at), None) && words(&members[at]).len() == written));
+}
+
+#[test]
+fn no_member_without_tls_opens_a_cluster_that_has_a_secret() {
+    let site = Site::new(2);
+    let config = |own: String| {
+        let mut config = Config::new("words", own, [url(&site, 0), url(&site, 1)]);
+        config.tls = Some(Tls::from_secret("0123456789abcdef".repeat(4)));
+        config.timeout = PATIENCE;
+        config
+    };
+    let [(first, log), _second] = together(|at| {
+        let mut config = config(url(&site, at));
+        let log = Log::of(&mut config);
+        (site.try_open(at, config).expect("a member"), log)
+    });
+    let mut plain = config(site.url(2));
+    assert_matches!(site.try_open(2, plain.clone()), Err(Failure::Config { setting: "url", .. }));
+
+    // The joiner's own opt-out does not bind the cluster.
+    plain.allow_plaintext = true;
+    let _joining = Member::start(site.root.path().join("plain"), plain, Words::default());
+    log.wait_for("a member without TLS is not admitted");
+    let moved = first.move_member(&url(&site, 1), &site.url(1)).wait();
+    assert_matches!(moved, Err(Error::Refused(Refusal::Url(_))));
+    assert_eq!((first.status().voters.len(), first.status().learners.len()), (2, 0));
 }

@@ -67,7 +67,6 @@ fn cluster_name() -> String {
 fn start_network(id: u64, cores: &Cores) -> Result<Network<Types>, Failure> {
     let mut config = Config::new(id, ClusterId::from_name(&cluster_name()));
     config.listen = Listen::Address(second_port(&stored_address(id)).parse()?);
-    config.listen_tls = true;
     config.tls = Some(Tls::from_secret(SECRET));
     let network = Network::<Types>::start(config, cores)?;
     Ok(network.with_addresses(|_id, node| second_port(&node.addr)))

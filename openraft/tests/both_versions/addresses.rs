@@ -22,7 +22,7 @@ fn cores() -> Cores {
 }
 
 fn secure(config: &mut Config, secret: &str) {
-    (config.tls, config.listen_tls) = (Some(Tls::from_secret(secret)), true);
+    config.tls = Some(Tls::from_secret(secret));
 }
 
 async fn until(mut is_done: impl AsyncFnMut() -> bool) {
@@ -123,12 +123,17 @@ async fn the_error_for_a_member_without_a_link_has_the_cause() {
     }
 }
 
-#[test]
-fn a_secret_that_protects_no_port_is_refused() {
-    let (mut config, _) = config(1);
-    config.tls = Some(Tls::from_secret(SECRET));
-    let error = Network::<Types>::start(config, &cores()).expect_err("its port is open").to_string();
-    assert!(error.contains("listen_tls"), "{error}");
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stored_address_that_would_bypass_the_secret_is_not_dialled() {
+    let cores = cores();
+    let (mut config, address) = config(1);
+    secure(&mut config, SECRET);
+    let mut network = Network::<Types>::start(config, &cores).expect("valid settings");
+    let mut client = network.new_client(2, &BasicNode::new(format!("http://{address}"))).await;
+    let answer = client.vote(VoteRequest::new(Vote::new(1, 1), None), RPCOption::new(PAUSE)).await;
+    let error = answer.expect_err("there is no link").to_string();
+    assert!(error.contains("https://") && error.contains("`allow_plaintext`"), "{error}");
+    network.transport().stop().await;
 }
 
 /// Member 3 sees member 1 leave, and misses its return with an empty disk at another address.

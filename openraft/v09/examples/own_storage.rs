@@ -30,7 +30,6 @@ async fn main() -> Result<(), Box<dyn Error>> {
 
     let mut config = Config::new(id, ClusterId::from_name(cluster)); // each cluster has its own name
     config.listen = Listen::Address("0.0.0.0:5001".parse()?);
-    config.listen_tls = true;
     config.tls = Some(Tls::from_secret_file("cluster.secret"));
     config.observer = Arc::new(TracingObserver::spawn(Level::Info)?);
     let cores = Cores::start(&CoresConfig::unpinned(1))?; // one I/O thread

@@ -49,7 +49,8 @@ impl Running {
             let mut config = Config::new(member_id(run.number + at), CLUSTER);
             config.listen = Listen::Listener(listener);
             config.placement = Placement::Core(at % place.cores.len());
-            (config.listen_tls, config.tls) = (tls.is_some(), tls.clone());
+            config.tls = tls.clone();
+            config.allow_plaintext = tls.is_none();
             let follower = Arc::new(Follower {
                 lends: run.receive == Receive::Lent && run.host == Host::Core,
                 messages: Messages::of(0, run.entries_per_message),

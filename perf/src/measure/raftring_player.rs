@@ -378,6 +378,7 @@ fn config_of(plan: &Plan, number: usize, tls: Option<Tls>) -> Config {
     config.handshakes_per_address_max = config.handshakes_max;
     config.placement = Placement::Core(plan.core_of(number));
     (config.listen_tls, config.tls) = (plan.tls && plan.remote.is_empty(), tls);
+    config.allow_plaintext = !plan.remote.is_empty();
     let window = plan.proposal_window.unwrap_or(plan.window);
     config.lane_messages_max = config.lane_messages_max.max(window).min(LANE_MESSAGES_MAX);
     config.lane_bytes_max = config.lane_bytes_max.max(window_bytes(plan));

@@ -340,7 +340,7 @@ fn member(
     config.listen = Listen::Address("127.0.0.1:0".parse()?);
     config.placement = Placement::Core(core);
     config.observer = causes.observer();
-    (config.listen_tls, config.tls) = (tls.is_some(), tls);
+    config.tls = tls;
     Ok(Transport::start(config, cores, Arc::clone(host) as Arc<dyn Raft>)?)
 }
 

@@ -16,10 +16,11 @@ use super::certificate::Certificate;
 use super::expiry::expiries;
 use super::files::{File, Files};
 use super::secret::{self, AcceptedKeys};
+use super::sessions::Sessions;
 use super::verifier::Verifier;
 use super::vocabulary::Vocabulary;
 use crate::net::resolve::{Resolver, look_up_name};
-use crate::sync::RwLock;
+use crate::sync::{Mutex, RwLock};
 use crate::tls::{READ_ONLY_ADVICE, Tls, TlsError, TlsFileError, TlsVersion};
 
 /// What this member needs for TLS connections. One for each transport.
@@ -28,6 +29,7 @@ pub(crate) struct Credentials {
     /// False for a client that only sends requests. Such a client may have a read-only certificate.
     is_of_member: bool,
     current: RwLock<Current>,
+    pub(super) sessions: Mutex<Sessions>,
     /// Looks up the names of members that connect.
     pub(super) names: Resolver<String>,
 }
@@ -35,6 +37,7 @@ pub(crate) struct Credentials {
 struct Current {
     client: Arc<ClientConfig>,
     server: Arc<ServerConfig>,
+    verifier: Arc<Verifier>,
     fingerprint: u64,
     expiries: Vec<(&'static str, u64)>,
 }
@@ -52,18 +55,27 @@ impl Credentials {
 
     fn new(settings: &Tls, is_of_member: bool) -> Result<Self, TlsFileError> {
         check(settings)?;
-        let current = RwLock::new(Current::load(settings, is_of_member)?);
-        Ok(Self { settings: settings.clone(), is_of_member, current, names: Resolver::new(look_up_name) })
+        let current = Current::load(settings, is_of_member)?;
+        Ok(Self {
+            settings: settings.clone(),
+            is_of_member,
+            sessions: Mutex::new(Sessions::new(Arc::clone(&current.verifier))),
+            current: RwLock::new(current),
+            names: Resolver::new(look_up_name),
+        })
     }
 
     fn current(&self) -> RwLockReadGuard<'_, Current> {
         self.current.read()
     }
 
-    /// Reloads all files, for new connections. If any file cannot be used, nothing changes.
+    /// Reloads all files, and ends the connections whose secret or certificate they withdraw. If any file cannot be used, nothing changes.
     pub(crate) fn reload(&self) -> Result<(), TlsFileError> {
         let new = Current::load(&self.settings, self.is_of_member)?;
-        *self.current.write() = new;
+        // This lock keeps two reloads in one order for the handshakes and for the open connections.
+        let mut current = self.current.write();
+        self.sessions.lock().handle_reload(Arc::clone(&new.verifier));
+        *current = new;
         Ok(())
     }
 
@@ -151,7 +163,7 @@ impl Current {
         let server = ServerConfig::builder_with_provider(provider);
         let server = server.with_protocol_versions(versions).map_err(unusable)?;
         let server = if requires_certificates(settings) {
-            server.with_client_cert_verifier(verifier)
+            server.with_client_cert_verifier(verifier.clone())
         } else {
             server.with_no_client_auth()
         };
@@ -160,7 +172,13 @@ impl Current {
         server.session_storage = Arc::new(NoServerSessionStorage {});
         server.send_tls13_tickets = 0;
 
-        Ok(Self { client: client.into(), server: server.into(), fingerprint: files.fingerprint(), expiries })
+        Ok(Self {
+            client: client.into(),
+            server: server.into(),
+            verifier,
+            fingerprint: files.fingerprint(),
+            expiries,
+        })
     }
 }
 

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
 
-use super::secret::SECRET_CHARACTERS_MIN;
+use super::secret::SECRET_DIGITS;
 use crate::tls::{Tls, TlsFileError};
 
 #[derive(Hash)]
@@ -233,10 +233,10 @@ fn is_safe_to_show(path: &Path) -> bool {
     fs::symlink_metadata(path).is_ok() || !is_pem && (has_extension || is_in_directory || is_short)
 }
 
-/// False if the setting may have a secret in place of a path. Unlike a key, a secret may have a dot.
+/// False if the setting may have a secret in place of a path, or most of one.
 fn is_no_secret(path: &Path) -> bool {
     let is_in_directory = path.ancestors().skip(1).any(|it| it.file_name().is_some() && it.is_dir());
-    fs::symlink_metadata(path).is_ok() || is_in_directory || path.as_os_str().len() < SECRET_CHARACTERS_MIN
+    fs::symlink_metadata(path).is_ok() || is_in_directory || path.as_os_str().len() < SECRET_DIGITS / 2
 }
 
 fn unreadable(path: &Path, error: &Error) -> String {

@@ -5,16 +5,17 @@ use std::sync::Arc;
 
 use rustls::client::UnbufferedClientConnection;
 use rustls::kernel::KernelConnection;
+use rustls::pki_types::CertificateDer;
 use rustls::server::UnbufferedServerConnection;
 use rustls::unbuffered::{ConnectionState, EncodeError, UnbufferedStatus};
 use rustls::{AlertDescription, CommonState, ExtractedSecrets};
 
-use super::Halves;
 use super::explain::explain;
 use super::keys::{Direction, Keys};
 use super::open::{Opener, record_len};
 use super::seal::Sealer;
 use super::vocabulary::Vocabulary;
+use super::{Credentials, Halves};
 use crate::buf::{Chain, Pool};
 use crate::net::conn::{Conn, Network};
 use crate::proto::peer_url::PeerUrl;
@@ -30,7 +31,7 @@ pub(crate) async fn connect(conn: &mut Conn, network: &Network<'_>, url: &PeerUr
     let name = credentials.server_name(url.host())?;
     let client = UnbufferedClientConnection::new(credentials.client(), name)
         .map_err(|error| explain(error, vocabulary))?;
-    let certificate = shake_hands(conn, Side::Client(client), vocabulary).await?;
+    let certificate = shake_hands(conn, Side::Client(client), credentials).await?;
     let (certificate, id, address) = (certificate.as_deref(), network.member, conn.remote);
     credentials.settings.verify(&CertifiedMember { certificate, id, address })
 }
@@ -41,7 +42,7 @@ pub(crate) async fn accept(conn: &mut Conn, network: &Network<'_>) -> Result<Opt
     let vocabulary = Vocabulary::of(&credentials.settings);
     let server =
         UnbufferedServerConnection::new(credentials.server()).map_err(|error| explain(error, vocabulary))?;
-    let certificate = shake_hands(conn, Side::Server(server), vocabulary).await?;
+    let certificate = shake_hands(conn, Side::Server(server), credentials).await?;
     let checked = credentials.check_address(certificate.as_deref(), conn.remote.ip(), network).await;
     if checked.is_err() {
         deny(conn).await;
@@ -63,9 +64,9 @@ pub(crate) async fn deny(conn: &mut Conn) {
 async fn shake_hands(
     conn: &mut Conn,
     side: Side,
-    vocabulary: Vocabulary,
+    credentials: &Credentials,
 ) -> Result<Option<Vec<u8>>, TlsError> {
-    let mut handshake = Handshake::new(side, vocabulary);
+    let mut handshake = Handshake::new(side, Vocabulary::of(&credentials.settings));
     let pool = conn.pool().clone();
     let ended = |conn: &Conn, error: io::Error| {
         if conn.socket().is_shut_down() { TlsError::Timeout } else { TlsError::Closed(error.to_string()) }
@@ -81,7 +82,9 @@ async fn shake_hands(
         let is_complete = progress?;
         sent.map_err(|error| ended(conn, error))?;
         if is_complete {
-            let (halves, certificate) = handshake.finish(&pool)?;
+            let (halves, chain) = handshake.finish(&pool)?;
+            let certificate = chain.first().map(|certificate| certificate.to_vec());
+            credentials.sessions.lock().add(&halves.sealer.keys, chain);
             conn.secure(halves);
             return Ok(certificate);
         }
@@ -163,16 +166,16 @@ impl Handshake {
         }
     }
 
-    /// Returns the keys of a complete handshake, and the certificate of the other side.
-    pub(super) fn finish(self, pool: &Pool) -> Result<(Halves, Option<Vec<u8>>), TlsError> {
-        let certificate = self.state().peer_certificates().and_then(|chain| Some(chain.first()?.to_vec()));
+    /// Returns the keys of a complete handshake, and the certificates of the other side.
+    pub(super) fn finish(self, pool: &Pool) -> Result<(Halves, Vec<CertificateDer<'static>>), TlsError> {
+        let chain = self.state().peer_certificates().unwrap_or_default().to_vec();
         let (secrets, keys) = match self.side {
             Side::Client(client) => client.dangerous_into_kernel_connection().map(keys),
             Side::Server(server) => server.dangerous_into_kernel_connection().map(keys),
         }
         .map_err(|error| explain(error, self.vocabulary))?;
         let opener = Opener::new(Arc::clone(&keys), secrets.rx, pool, &self.received, self.vocabulary);
-        Ok((Halves { sealer: Sealer::new(keys, secrets.tx), opener: Box::new(opener) }, certificate))
+        Ok((Halves { sealer: Sealer::new(keys, secrets.tx), opener: Box::new(opener) }, chain))
     }
 }
 

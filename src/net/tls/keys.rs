@@ -6,6 +6,7 @@ use rustls::crypto::cipher::{AeadKey, Iv, MessageDecrypter, MessageEncrypter};
 use rustls::{ConnectionTrafficSecrets, Error, SupportedCipherSuite};
 
 use crate::sync::Mutex;
+use crate::tls::TlsError;
 
 /// What both directions of a connection share.
 pub(super) struct Keys {
@@ -13,6 +14,8 @@ pub(super) struct Keys {
     next: Mutex<Box<NextSecrets>>,
     /// The other end has requested a key update in our direction too.
     update_requested: AtomicBool,
+    /// A reload has withdrawn the secret or the certificate of the other end.
+    is_withdrawn: AtomicBool,
 }
 
 pub(super) type NextSecrets = dyn FnMut(Direction) -> Result<ConnectionTrafficSecrets, Error> + Send;
@@ -24,7 +27,25 @@ pub(super) enum Direction {
 
 impl Keys {
     pub(super) fn new(suite: SupportedCipherSuite, next: Box<NextSecrets>) -> Self {
-        Self { suite, next: Mutex::new(next), update_requested: AtomicBool::new(false) }
+        Self {
+            suite,
+            next: Mutex::new(next),
+            update_requested: AtomicBool::new(false),
+            is_withdrawn: AtomicBool::new(false),
+        }
+    }
+
+    pub(super) fn withdraw(&self) {
+        self.is_withdrawn.store(true, Ordering::Relaxed);
+    }
+
+    /// Fails after [`Keys::withdraw`]. Both directions ask before they pass any data.
+    pub(super) fn check(&self) -> Result<(), TlsError> {
+        if self.is_withdrawn.load(Ordering::Relaxed) {
+            std::hint::cold_path();
+            return Err(TlsError::Certificate("a reload has removed its secret, or revoked it".to_owned()));
+        }
+        Ok(())
     }
 
     /// True for TLS 1.3, which can change its keys.

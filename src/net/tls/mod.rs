@@ -23,6 +23,7 @@ mod refusal;
 mod seal;
 mod secret;
 mod self_signed;
+mod sessions;
 #[cfg(test)]
 mod tests;
 mod verifier;

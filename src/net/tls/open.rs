@@ -98,6 +98,7 @@ impl Opener {
         is_peek: bool,
         mut receive: impl FnMut(&mut [u8]) -> io::Result<usize>,
     ) -> io::Result<usize> {
+        self.keys.check()?;
         while !self.open_records() {
             self.fill(to.len(), &mut receive)?;
         }

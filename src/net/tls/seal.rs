@@ -33,7 +33,7 @@ const INLINE_SLICES: usize = 32;
 
 /// The sending half of a TLS connection. Its records must be sent in the order in which they were sealed.
 pub(crate) struct Sealer {
-    keys: Arc<Keys>,
+    pub(super) keys: Arc<Keys>,
     cipher: Box<dyn MessageEncrypter>,
     sequence: u64,
     /// Limit on the records sealed with one key, including the record that announces the next key.
@@ -61,6 +61,7 @@ impl Sealer {
 
     /// Like [`Sealer::seal`], for the first `bytes` of the chain.
     pub(crate) fn seal_front(&mut self, plain: &Chain, bytes: usize, sealed: &mut Chain) -> io::Result<()> {
+        self.keys.check()?;
         let mut slices = SmallVec::<&[u8], INLINE_SLICES>::new();
         let mut collected = 0;
         for slice in plain.slices().flat_map(|slice| slice.chunks(SLICE_BYTES_MAX)) {

@@ -8,8 +8,6 @@
 //! rustls checks the signature by which the other side proves that it has the private key. No other field of the certificate counts,
 //! so names, addresses and clocks do not matter.
 
-use std::collections::BTreeSet;
-
 use rcgen::{CertificateParams, DistinguishedName, DnType, KeyPair, PKCS_ED25519, PublicKeyData};
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
@@ -22,11 +20,8 @@ use super::files::File;
 use super::refusal::Refusal;
 use crate::tls::{Tls, TlsFileError};
 
-/// So many hexadecimal digits have 128 bits. Any client gets the public key, and can test guesses against it.
-pub(super) const SECRET_CHARACTERS_MIN: usize = 32;
-
-/// Random digits have fewer different ones in less than one of ten million secrets.
-const DIFFERENT_CHARACTERS_MIN: usize = 8;
+/// The hexadecimal digits of a secret. This one form refuses paths, placeholders, comments, and secrets that are cut or wrapped.
+pub(super) const SECRET_DIGITS: usize = 64;
 
 /// The member's own secret, and one more during a rotation.
 const SECRETS_MAX: usize = 2;
@@ -75,10 +70,7 @@ pub(super) fn derive(
 ) -> Result<(CertifiedKey, AcceptedKeys), TlsFileError> {
     let text = Tls::pem_text(file.contents());
     let secrets = Vec::from_iter(text.lines().filter(|line| !line.is_empty()));
-    if secrets.iter().any(|secret| is_like_path(secret)) {
-        return Err(file.error("it looks like the path of a file: give that path to `Tls::from_secret_file`"));
-    }
-    check_strength(&secrets).map_err(|problem| file.error(format!("{problem}: {HOW_TO_MAKE}")))?;
+    check_form(&secrets).map_err(|problem| file.error(format!("{problem}: {HOW_TO_MAKE}")))?;
     let keys = Vec::from_iter(secrets.iter().map(|secret| derive_key(secret, provider)));
     let mut fields = CertificateParams::default();
     fields.distinguished_name = DistinguishedName::new();
@@ -90,23 +82,10 @@ pub(super) fn derive(
     Ok((own.expect("both providers have Ed25519"), accepted))
 }
 
-/// This does not ask the file system, whose audit log or server would learn the secret. Base64 has slashes too, but no dots, and
-/// fewer than one of ten million random secrets in it lack a capital letter.
-fn is_like_path(secret: &str) -> bool {
-    secret.contains('/') && (secret.contains('.') || !secret.bytes().any(|byte| byte.is_ascii_uppercase()))
-}
-
 /// The problem never quotes a secret.
-fn check_strength(secrets: &[&str]) -> Result<(), String> {
+fn check_form(secrets: &[&str]) -> Result<(), String> {
     if secrets.is_empty() {
         return Err("it is empty".to_owned());
-    }
-    // A comment or a sentence would be the same at all members, so no failure would reveal it.
-    if secrets.iter().any(|secret| secret.starts_with('#') || secret.contains(' ')) {
-        return Err("a secret has no spaces, and its file has no comments".to_owned());
-    }
-    if !secrets.iter().flat_map(|secret| secret.bytes()).all(|byte| byte.is_ascii_graphic()) {
-        return Err("a secret must be ASCII text".to_owned());
     }
     if secrets.len() > SECRETS_MAX {
         return Err(format!(
@@ -114,14 +93,15 @@ fn check_strength(secrets: &[&str]) -> Result<(), String> {
             secrets.len()
         ));
     }
-    for (secret, which) in secrets.iter().zip(["the secret", "the secret in the second line"]) {
-        if secret.len() < SECRET_CHARACTERS_MIN {
+    for (secret, line) in secrets.iter().zip(["first", "second"]) {
+        let characters = secret.chars().count();
+        let digits = secret.chars().filter(char::is_ascii_hexdigit).count();
+        if characters != SECRET_DIGITS || digits != SECRET_DIGITS {
             return Err(format!(
-                "{which} has fewer than {SECRET_CHARACTERS_MIN} characters, and could be guessed"
+                "a secret is {SECRET_DIGITS} hexadecimal digits and nothing else, but the {line} line has {digits} digits \
+                 and {} other characters",
+                characters - digits
             ));
-        }
-        if BTreeSet::from_iter(secret.bytes()).len() < DIFFERENT_CHARACTERS_MIN {
-            return Err(format!("{which} repeats a few characters, and could be guessed"));
         }
     }
     Ok(())
@@ -147,8 +127,8 @@ mod tests {
     /// The expected key is from OpenSSL's `kdf` and `pkey`. Releases and providers must agree on it.
     #[test]
     fn the_key_of_a_secret_never_changes() {
-        let key = derive_key("0123456789abcdef0123456789abcdef", &provider());
+        let key = derive_key(&"0123456789abcdef".repeat(4), &provider());
         let hex: String = key.der_bytes().iter().map(|byte| format!("{byte:02x}")).collect();
-        assert_eq!(hex, "809fe73bc1e133040eaf89d0b07ad7d098249577c1effcc8fa4fc0dcf2bc1870");
+        assert_eq!(hex, "3cc5f0d3830249f948e12f25703f13bafa27b5c7273efc77d447a355ed8a2e5c");
     }
 }

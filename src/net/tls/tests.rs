@@ -707,8 +707,8 @@ mod self_signed {
     }
 }
 
-const SECRET: &str = "0123456789abcdef0123456789abcdef";
-const OTHER_SECRET: &str = "fedcba9876543210fedcba9876543210";
+const SECRET: &str = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
+const OTHER_SECRET: &str = "fedcba9876543210fedcba9876543210fedcba9876543210fedcba9876543210";
 
 #[test]
 fn a_secret_needs_no_name_and_is_the_same_however_its_file_was_written() {
@@ -751,26 +751,29 @@ fn the_certificate_of_a_secret_is_useless_without_its_key() {
 }
 
 #[test]
-fn a_weak_secret_is_refused_and_none_is_printed() {
+fn any_text_but_64_hexadecimal_digits_is_refused_and_none_is_printed() {
     for (secret, problem) in [
         ("\n".to_owned(), "empty"),
-        ("hunter2".to_owned(), "fewer than 32"),
-        ("abc".repeat(20), "repeats"),
+        ("hunter2".to_owned(), "2 digits and 5 other characters"),
+        (SECRET[..32].to_owned(), "32 digits"),
+        (SECRET.repeat(2), "128 digits"),
+        (format!("{}\n{}", &SECRET[..60], &SECRET[60..]), "first line has 60 digits"),
         (format!("{SECRET}\nhunter2"), "second line"),
         (format!("{SECRET}\n").repeat(3), "3 lines"),
-        (format!("{SECRET}\u{1}"), "ASCII"),
-        (format!("# The secret of the production cluster.\n{SECRET}"), "no comments"),
+        (format!("\"{SECRET}\""), "64 digits and 2 other characters"),
+        (format!("# The secret of the production cluster.\n{SECRET}"), "first line"),
+        ("${RAFTRING_CLUSTER_SECRET_FROM_THE_VAULT}".to_owned(), "64 hexadecimal digits"),
+        ("CHANGE_ME_BEFORE_GOING_TO_PRODUCTION".to_owned(), "64 hexadecimal digits"),
+        ("/run/secrets/Raftring/cluster-secret".to_owned(), "64 hexadecimal digits"),
+        ("/q7Vn2+Xk0/Lw9sRb4TzYc1mHd8uEa5JfGp3oNi6WxA=".to_owned(), "64 hexadecimal digits"),
     ] {
         assert_error(&Tls::from_secret(secret), &["secret: ", problem, "openssl rand -hex 32"]);
     }
+    assert_eq!(Tls::from_secret(SECRET.to_uppercase()).validate(), Ok(()));
     let mistaken = Tls::from_secret_file(format!("{SECRET}.key"));
     let error = mistaken.validate().expect_err("it is no file");
     assert!(!format!("{error} {error:?} {mistaken:?} {:?}", Tls::from_secret(SECRET)).contains("0123"));
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/src/net/tls/secret.rs");
-    for path in [path, "/run/secrets/raftring/not-mounted-yet"] {
-        assert_error(&Tls::from_secret(path), &["path of a file", "from_secret_file"]);
-    }
-    assert_eq!(Tls::from_secret("/q7Vn2+Xk0/Lw9sRb4TzYc1mHd8uEa5JfGp3oNi6WxA=").validate(), Ok(()));
     assert_error(&Tls::from_secret_file(format!("{path}.d/not/mounted")), &["not/mounted"]);
     assert_error(
         &Tls { insecure: true, ..Tls::from_secret(SECRET) },

@@ -62,6 +62,16 @@ impl ExtendedKeyUsageValidator for Purpose {
 }
 
 impl Verifier {
+    /// True if a chain that has passed an earlier verifier is of a secret that this one lacks, or is revoked. Its dates and its
+    /// CA do not count, so that no connection ends at an expiry or at the rotation of a CA.
+    pub(super) fn has_withdrawn(&self, chain: &[CertificateDer<'_>]) -> bool {
+        match &self.secret_keys {
+            Some(keys) => chain.first().is_none_or(|certificate| keys.check(certificate).is_err()),
+            None if self.insecure || self.revoked.is_empty() => false,
+            None => chain.iter().filter_map(Certificate::parse).any(|one| self.check_revoked(&one).is_err()),
+        }
+    }
+
     fn verify(
         &self,
         certificate: &CertificateDer<'_>,

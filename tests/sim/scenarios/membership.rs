@@ -26,6 +26,7 @@ fn url(host: usize) -> [String; 1] {
 impl Process {
     fn start(host: usize, id: u64, cluster: u64) -> Self {
         let mut config = Config::new(id, cluster);
+        config.allow_plaintext = true;
         config.peer_urls = url(host).into();
         config.probe_interval = None;
         let mut engine = None;

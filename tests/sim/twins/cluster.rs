@@ -107,6 +107,7 @@ impl Process {
         let log = Arc::<Log>::default();
         let observer = Arc::clone(&log);
         let mut config = Config::new(id, 7);
+        config.allow_plaintext = true;
         config.probe_interval = None;
         config.links = mode != Mode::RaftStreams;
         config.observer = Arc::new(move |event: &Event| observer.observe(event));

@@ -15,7 +15,11 @@ use crate::common::{Member, app, normalised};
 #[test]
 fn a_post_request_is_the_one_that_go_sends_and_names_its_process() {
     let urls = ["http://10.0.0.1:2380", "http://10.0.0.2:2380"].map(str::to_owned);
-    let setup = Setup::start_with(|config| config.peer_urls = urls.into(), |_| Reply::taken());
+    let advertise = |config: &mut raftring::Config| {
+        config.peer_urls = urls.into();
+        config.allow_plaintext = true;
+    };
+    let setup = Setup::start_with(advertise, |_| Reply::taken());
     assert_eq!(setup.send([app(7, 3)]).accepted, 1);
     setup.wait_for_posts(1);
     let post = setup.two.posts().remove(0);

@@ -80,6 +80,7 @@ fn each_setting_of_a_transport_can_be_set() {
     config.cluster_id = ClusterId(0x2000);
     config.name = "two".to_owned();
     config.peer_urls = vec!["http://10.0.0.2:2380".to_owned()];
+    config.allow_plaintext = true;
     config.listen = Listen::Address(SocketAddr::from(([127, 0, 0, 1], 0)));
     config.placement = Placement::Core(0);
     config.dialect = Dialect::V3_6;

@@ -25,6 +25,7 @@ fn members_change_from_http_to_https_one_by_one() {
         Member::start(id, &cores, plain[id as usize - 1], |config| {
             secure_with(config, &files.settings());
             config.listen_tls = false;
+            config.allow_plaintext = true;
             config.listen_urls = vec![url(secure[id as usize - 1])];
         })
     });

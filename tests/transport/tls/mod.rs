@@ -11,4 +11,5 @@ mod rotation;
 mod secret;
 mod slow_clients;
 mod verifier;
+mod withdrawal;
 mod wrong;

@@ -10,8 +10,8 @@ use raftring::{
 };
 use raftring_testkit::PATIENCE;
 
-const OLD: &str = "0123456789abcdef0123456789abcdef";
-const NEW: &str = "fedcba9876543210fedcba9876543210";
+pub(super) const OLD: &str = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
+pub(super) const NEW: &str = "fedcba9876543210fedcba9876543210fedcba9876543210fedcba9876543210";
 
 #[derive(Debug, PartialEq)]
 enum Seen {
@@ -31,7 +31,7 @@ impl Engine {
         let mut config = Config::new(id, 0x1000);
         config.listen = Listen::Address(([127, 0, 0, 1], 0).into());
         config.route_timeout = PATIENCE;
-        (config.listen_tls, config.tls) = (tls.is_some(), tls);
+        config.tls = tls;
         let (peers, mut inputs) = Inputs::<()>::start(config).expect("it starts");
         let (sender, (see, seen)) = (peers.clone(), channel());
         thread::spawn(move || {
@@ -84,7 +84,7 @@ fn join(member: &Engine, id: u64, tls: Option<Tls>) -> Engine {
     other
 }
 
-fn secret_file(name: &str, text: &str) -> PathBuf {
+pub(super) fn secret_file(name: &str, text: &str) -> PathBuf {
     let file = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("secret-{}-{name}", std::process::id()));
     fs::write(&file, text).expect("a file");
     file
@@ -141,10 +141,32 @@ fn members_connect_in_each_step_of_a_rotation_and_the_retired_secret_does_not() 
 }
 
 #[test]
-fn an_engine_refuses_a_secret_that_leaves_its_port_open() {
-    let mut config = Config::new(1, 0x1000);
-    config.listen = Listen::Address(([127, 0, 0, 1], 0).into());
-    config.listen_urls = vec!["https://127.0.0.1:2380".to_owned()];
-    config.tls = Some(Tls::from_secret(OLD));
-    assert!(Inputs::<()>::start(config).is_err_and(|error| error.to_string().contains("listen_tls")));
+fn no_url_bypasses_the_secret() {
+    let member = Engine::start(1, Some(Tls::from_secret(OLD)));
+    let transport = member.peers.transport();
+    transport.add_peer(2, ["https://127.0.0.1:1"]).expect("valid");
+    let mut options = GetOptions::within(PATIENCE);
+    options.tls = Some(Tls::from_secret(OLD));
+    for url in ["http://127.0.0.1:1", "unix:///run/raftring-test.sock"] {
+        let with_url = |set: fn(&mut Config) -> &mut Vec<String>| {
+            let mut config = Config::new(1, 0x1000);
+            config.tls.clone_from(&options.tls);
+            set(&mut config).push(url.to_owned());
+            config.validate().expect_err(url).to_string()
+        };
+        let mut refusals =
+            vec![with_url(|config| &mut config.listen_urls), with_url(|config| &mut config.peer_urls)];
+        let calls = [
+            member.peers.add_peer(3, [url]),
+            transport.add_peer(3, ["https://127.0.0.1:2", url]),
+            transport.add_remote(3, [url]),
+            transport.update_peer(2, [url]),
+            transport.announce([url]),
+        ];
+        refusals.extend(calls.map(|result| result.expect_err(url).to_string()));
+        refusals.push(blocking_ask(url, "?", &options).expect_err(url).to_string());
+        for text in refusals {
+            assert!(text.contains("https://") && text.contains("`allow_plaintext`"), "{text}");
+        }
+    }
 }

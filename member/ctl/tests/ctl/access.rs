@@ -61,6 +61,7 @@ fn certificates_count_only_where_they_are_verified() {
         if scheme == "http" {
             // Only a member with data may have `tls` at such a URL.
             drop(site.open(&at.to_string(), config.clone()));
+            config.allow_plaintext = true;
         }
         let mut tls = Tls::new(site.path("own.crt"), site.path("own.key"), site.path("own.ca"));
         tls.insecure = insecure;
@@ -71,7 +72,10 @@ fn certificates_count_only_where_they_are_verified() {
         [open(0, "https", false), open(1, "https", true), open(2, "http", false)];
     site.expect(0, &format!("snapshot -e {}:9001", site.host));
     site.expect(6, &format!("snapshot -e {insecure}"));
+    has(&site.expect(5, &format!("snapshot -e {plain}")), "needs RAFTRING_PLAINTEXT=allow");
+    site.set("RAFTRING_PLAINTEXT", "allow");
     site.expect(6, &format!("snapshot -e {plain}"));
+    site.set("RAFTRING_PLAINTEXT", "");
     has(
         &site.expect(6, &format!("status -e {verified} --cert other.crt --key other.key")),
         "refuses the certificate",
@@ -108,8 +112,8 @@ fn certificates_count_only_where_they_are_verified() {
 fn the_secret_of_the_members_allows_every_command() {
     let mut site = Site::new();
     site.set("RAFTRING_TOKEN", "");
-    fs::write(site.path("own"), "0123456789abcdef0123456789abcdef\n").expect("a file");
-    fs::write(site.path("other"), "fedcba9876543210fedcba9876543210\n").expect("a file");
+    fs::write(site.path("own"), "0123456789abcdef".repeat(4) + "\n").expect("a file");
+    fs::write(site.path("other"), "fedcba9876543210".repeat(4) + "\n").expect("a file");
     let url = site.url(0).replace("http", "https");
     let mut config = Config::new("shop", &url, [&url]);
     config.tls = Some(Tls::from_secret_file(site.path("own")));

@@ -108,6 +108,7 @@ fn a_cluster_moves_to_https_under_writes_and_is_restored_from_a_backup() {
     let mut members = urls.each_ref().map(|url| Notes::start_patient(&site, url, &urls));
     site.expect(0, "wait --can-lose-voter");
     site.issue_certificate("members");
+    site.set("RAFTRING_PLAINTEXT", "allow");
     // As in the guide, they stay `http://` to the end.
     site.set("RAFTRING_ENDPOINTS", urls[..2].join(","));
     let mut notes = String::new();

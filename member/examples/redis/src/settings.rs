@@ -16,15 +16,17 @@ A member of a linearizable store that speaks the Redis protocol. It takes its se
 
 KV_CLUSTER        the name of the cluster
 KV_DIR            the data directory
-KV_URL            where the other members reach this one, such as http://10.0.0.1:2380
+KV_URL            where the other members reach this one, such as https://10.0.0.1:2380
 KV_MEMBERS        the URLs of the initial members, separated by commas. A later member lists any that run
 KV_CLIENT_LISTEN  the IP address and port for clients; by default 127.0.0.1:6379
 KV_SHARDS         the number of shards, which never changes; by default 64
 KV_TIMEOUT_MS     the timeout of a call; by default 5000. A write is repeated for six times as long
 KV_DRAIN_MS       how long the member still accepts clients after SIGTERM; by default 0
 
-RAFTRING_TOKEN or RAFTRING_TOKEN_FILE         the token with which raftring-ctl may make changes
-RAFTRING_CERT, RAFTRING_KEY, RAFTRING_CACERT  the files for TLS between the members
+RAFTRING_SECRET_FILE                          a file with the cluster's secret, from `openssl rand -hex 32`
+RAFTRING_CERT, RAFTRING_KEY, RAFTRING_CACERT  in its place, the files for TLS with certificates
+RAFTRING_PLAINTEXT=allow                      allows http:// beyond loopback, on a trusted network
+RAFTRING_TOKEN or RAFTRING_TOKEN_FILE         without TLS, the token with which raftring-ctl may make changes
 RAFTRING_ZONE, RAFTRING_LEADER_PRIORITY       the member's zone, and its priority as a leader from 0 to 255
 ";
 
@@ -46,7 +48,7 @@ impl Settings {
         let name: String = required("KV_CLUSTER")?;
         let url: String = required("KV_URL")?;
         let members: String = required("KV_MEMBERS")?;
-        // `with_env` reads the token, the certificates, the zone and the leader priority.
+        // `with_env` reads the secret or the certificates, the token, the zone and the leader priority.
         let mut config = Config::new(name, url, [members]).with_vocabulary(vocabulary).with_env()?;
         config.app_version = VERSION_OF_EXPIRE;
         config.timeout = optional("KV_TIMEOUT_MS")?.map_or(config.timeout, Duration::from_millis);
@@ -64,12 +66,15 @@ impl Settings {
 pub(crate) fn vocabulary(name: &str) -> Option<&'static str> {
     Some(match name {
         "admin_token" => "RAFTRING_TOKEN",
+        "allow_plaintext" => "RAFTRING_PLAINTEXT=allow",
         "dir" => "KV_DIR",
         "leader_priority" => "RAFTRING_LEADER_PRIORITY",
         "members" => "KV_MEMBERS",
         "name" => "KV_CLUSTER",
+        "secret_file" => "RAFTRING_SECRET_FILE",
         "timeout" => "KV_TIMEOUT_MS",
-        "cert_file" | "tls" => "RAFTRING_CERT",
+        "tls" => "RAFTRING_SECRET_FILE or RAFTRING_CERT",
+        "cert_file" => "RAFTRING_CERT",
         "key_file" => "RAFTRING_KEY",
         "trusted_ca_file" => "RAFTRING_CACERT",
         "url" => "KV_URL",

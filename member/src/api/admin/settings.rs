@@ -19,6 +19,9 @@ pub(super) fn describe(config: &Config) -> BTreeMap<String, String> {
         ("admin_token", set_or_not(config.admin_token.is_some())),
     ];
     settings.extend(config.listen.map(|address| ("listen", address.to_string())));
+    if config.allow_plaintext {
+        settings.push(("allow_plaintext", true.to_string()));
+    }
     if config.compression != crate::Compression::Off {
         settings.push(("compression", format!("{:?}", config.compression)));
     }

@@ -51,6 +51,10 @@ impl Admissions {
         if is_known || self.lists_no_other || !url::is_normal(url) {
             return None;
         }
+        if let Err(cause) = state.check_scheme_of(url) {
+            state.warn(Warning::JoinerLacksTls, || format!("a member without TLS is not admitted: {cause}"));
+            return None;
+        }
         if self.require_allow && !membership.is_allowed(url) {
             // A read replica uses its `allow` up when it is added. If it fails before its first snapshot, it
             // returns with another id.
@@ -166,6 +170,14 @@ pub(crate) fn check_settings(config: &Config, state: &RaftState) -> Result<(), F
         );
         return Err(Failure::Config { setting: "tls", advice });
     }
+    // The replicas of a shard are reached through the connections of the root group.
+    for other in others().filter(|other| other.home == 0) {
+        if !other.urls().any(|url| url::is_secure(url))
+            && let Err(advice) = state.check_scheme_of(&other.url)
+        {
+            return Err(Failure::Config { setting: "tls", advice: format!("the member at {advice}") });
+        }
+    }
     if let Some(other) = others().find(|_| config.lists_no_other()) {
         let problem = "this member lists no other, and would bootstrap a second cluster if it lost its disk";
         return Err(Failure::Config { setting: "members", advice: format!("{problem}: add {}", other.url) });
@@ -184,6 +196,8 @@ pub(crate) fn check_settings(config: &Config, state: &RaftState) -> Result<(), F
 
 #[cfg(test)]
 mod tests {
+    use raftring::Plaintext;
+
     use super::*;
 
     fn admissions(require_allow: bool) -> Admissions {
@@ -207,6 +221,19 @@ mod tests {
         state.pass(ELECTION_TICKS + 1);
         let removed = Action::Change(ConfChangeRemoveNode, 2, String::new());
         assert_eq!(admissions(false).admit(&state, &known), Some(removed));
+    }
+
+    #[test]
+    fn a_cluster_with_tls_admits_a_joiner_without_it_only_if_it_allows_plaintext() {
+        let mut state = RaftState::leader();
+        for (plaintext, url, is_admitted) in [
+            (Plaintext::Never, "http://m4:1", false),
+            (Plaintext::Never, "https://m4:1", true),
+            (Plaintext::Allowed, "http://m4:1", true),
+        ] {
+            state.plaintext = plaintext;
+            assert_eq!(admissions(false).admit(&state, &joiner(url, 2)).is_some(), is_admitted, "{url}");
+        }
     }
 
     #[test]

@@ -25,6 +25,7 @@ const REACH_TIME: Duration = Duration::from_secs(5);
 /// would refuse the whole batch, and all later writes of this member.
 pub(crate) fn request(state: &RaftState, id: u64, url: &str) -> Result<(Command, u64), Refusal> {
     state.membership.check_move(id, url)?;
+    state.check_scheme_of(url).map_err(Refusal::Url)?;
     let leader = state.raft.raft.leader_id;
     let term = state.raft.raft.term;
     if !state.is_leader()

@@ -49,6 +49,7 @@ fn config(listed: &[&str]) -> Config {
     let mut config = Config::new("steps", URLS[0], listed);
     config.log_bytes = LOG_BYTES;
     config.logger = slog::Logger::root(slog::Discard, slog::o!());
+    config.allow_plaintext = true;
     config.checked().expect("valid settings")
 }
 

@@ -52,7 +52,11 @@ pub(crate) struct Cluster {
 
 impl Cluster {
     pub(crate) fn new(initial_members: usize, shards: u16) -> Self {
-        Self { local: ProcessCluster::new(own_host()), initial_members, shards }
+        Self::on(own_host(), initial_members, shards)
+    }
+
+    pub(crate) fn on(host: Ipv4Addr, initial_members: usize, shards: u16) -> Self {
+        Self { local: ProcessCluster::new(host), initial_members, shards }
     }
 
     /// Returns a cluster of one member, which serves clients.
@@ -98,12 +102,17 @@ impl Cluster {
             self.spawn(at, &mut command);
         }
         for &at in members {
-            wait_until("the client port", || {
-                self.assert_runs(at);
-                self.connect(at).is_some()
-            });
-            assert_eq!(self.exchange(at, "PING;"), "+PONG\r\n");
+            self.wait_for_clients(at);
         }
+    }
+
+    /// Returns when a member that was started serves clients.
+    pub(crate) fn wait_for_clients(&mut self, at: usize) {
+        wait_until("the client port", || {
+            self.assert_runs(at);
+            self.connect(at).is_some()
+        });
+        assert_eq!(self.exchange(at, "PING;"), "+PONG\r\n");
     }
 
     pub(crate) fn connect(&self, at: usize) -> Option<TcpStream> {

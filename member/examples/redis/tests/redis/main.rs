@@ -10,4 +10,5 @@ mod released_0_5;
 mod released_0_7;
 mod resources;
 mod secrets;
+mod securing;
 mod with_0_9;
