@@ -1,7 +1,8 @@
 # Compares the public items of the published libraries with those of the latest release.
 
-# This commit has all items of 0.9.0 and of the releases before it, with the types of redb 5 and postcard 2.
-signatures_release=d874ac91
+# This commit has the items of 0.9.0 and of the releases before it, with the types of redb 5 and postcard 2.
+# It lacks only the hidden `Config::validate_secret`, which the rule for plaintext has replaced.
+signatures_release=b040cb6f
 
 # describe_libraries <workspace> <directory>: puts rustdoc's JSON of each published library into that directory.
 describe_libraries() {
