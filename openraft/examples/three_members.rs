@@ -21,7 +21,7 @@ struct Member {
     map: Machine<Types, Map>,
 }
 
-/// Starts a new member. To restart one, call `Disk::open` instead of `Disk::create`.
+/// Starts a new member. To restart one, call `Disk::open` instead of `Disk::create`, and then `Disk::claim`.
 async fn start(cluster: ClusterId, id: u64, cores: &Cores) -> Result<Member, Box<dyn Error>> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let address = listener.local_addr()?.to_string();

@@ -14,6 +14,7 @@ use openraft::storage::{
     EntryResponder, IOFlushed, LogState, RaftLogReader, RaftLogStorage, RaftSnapshotBuilder, RaftStateMachine,
 };
 use openraft::{EntryPayload, LogIdOptionExt, OptionalSend, RaftTypeConfig};
+use raftring::{ClusterId, MemberId};
 use raftring_openraft_shared::disk::redb::StorageBackend;
 use raftring_openraft_shared::disk::{self, COMMITTED, DiskError, Entries, PURGED, Store, VOTE};
 use serde::{Serialize, de::DeserializeOwned};
@@ -46,6 +47,15 @@ impl Disk {
     /// read or written, is damaged, or is not such a log.
     pub fn open(path: impl AsRef<Path>) -> Result<Self, DiskError> {
         Store::open(path.as_ref()).map(Self)
+    }
+
+    /// Refuses the file of another member or cluster, whose log this member would otherwise serve as its own. The first call
+    /// stores the ids. Call it at each start, before `Raft::new`. It blocks.
+    ///
+    /// # Errors
+    /// [`DiskError::OtherOwner`] if an earlier call had other ids. Also if the file cannot be read or written.
+    pub fn claim(&self, cluster: impl Into<ClusterId>, member: impl Into<MemberId>) -> Result<(), DiskError> {
+        self.0.claim(cluster.into(), member.into())
     }
 
     /// Uses a storage backend instead of a file, such as

@@ -52,6 +52,7 @@ async fn run(arguments: &[String]) -> Result<(), Failure> {
         _ => return Err("give `create FILE` once for a new member, and then CLUSTER ID ADDRESS FILE".into()),
     };
     let disk = Disk::open(file)?;
+    disk.claim(cluster, id)?;
     let map = Machine::open(disk.clone())?;
 
     // The routes exist before the member whose map they serve.

@@ -25,6 +25,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         _ => return Err("give `create FILE` once for a new member, and then CLUSTER ID FILE".into()),
     };
     let log_store = Disk::open(file)?;
+    log_store.claim(ClusterId::from_name(cluster), id)?;
     let state_machine = Machine::<TypeConfig, Map>::open(log_store.clone())?;
     let raft_config = Arc::new(openraft::Config::default());
 

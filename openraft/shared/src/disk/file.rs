@@ -140,6 +140,17 @@ mod tests {
     }
 
     #[test]
+    fn the_file_of_another_member_or_cluster_is_refused() {
+        let (_dir, path) = new_path();
+        let claim = |cluster: u64, member: u64| Store::open(&path)?.claim(cluster.into(), member.into());
+        Store::create(&path).expect("a new file");
+        claim(7, 2).expect("it has no owner");
+        assert_matches!(claim(7, 3), Err(DiskError::OtherOwner { member, .. }) if member.0 == 2);
+        assert_matches!(claim(8, 2), Err(DiskError::OtherOwner { cluster, .. }) if cluster.0 == 7);
+        claim(7, 2).expect("it is the owner");
+    }
+
+    #[test]
     fn the_file_of_another_program_is_refused() {
         let (_dir, path) = new_path();
         let other = TableDefinition::<u64, u64>::new("other");

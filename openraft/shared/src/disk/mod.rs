@@ -12,6 +12,7 @@ use std::time::Duration;
 use std::{fmt, io};
 
 pub use machine::{Applied, Machine, Snapshot};
+use raftring::{ClusterId, MemberId};
 pub use redb;
 use redb::{Database, ReadableDatabase, ReadableTable, StorageBackend, TableDefinition, WriteTransaction};
 use serde::{Serialize, de::DeserializeOwned};
@@ -30,6 +31,8 @@ pub const COMMITTED: &str = "committed";
 /// The key of the id of the last purged entry.
 pub const PURGED: &str = "purged";
 const SNAPSHOT: &str = "snapshot";
+/// The key of the ids of the cluster and the member that the file belongs to.
+const OWNER: &str = "owner";
 
 /// How long a purge waits for the snapshot that replaces its entries.
 const SNAPSHOT_WAIT_MAX: Duration = Duration::from_secs(600);
@@ -70,6 +73,16 @@ pub enum DiskError {
     /// The file that was to be created has data.
     #[error("{} has data already: open it to restart its member, or give a new member another path", .0.display())]
     Exists(PathBuf),
+    /// The file belongs to another member, or to another cluster.
+    #[error(
+        "the file belongs to member {member} of cluster {cluster}: check the path, the id and the cluster's name"
+    )]
+    OtherOwner {
+        /// The cluster that the file belongs to.
+        cluster: ClusterId,
+        /// The member that the file belongs to.
+        member: MemberId,
+    },
 }
 
 impl fmt::Debug for DiskError {
@@ -189,6 +202,23 @@ impl Store {
     /// Opens an existing file.
     pub fn open(path: &Path) -> Result<Self, DiskError> {
         Self::new(file::open(path)?)
+    }
+
+    /// Stores the owner if the file has none, and refuses any other owner.
+    pub fn claim(&self, cluster: ClusterId, member: MemberId) -> Result<(), DiskError> {
+        let own = (cluster.0, member.0);
+        match self.load(OWNER)? {
+            Some(owner) if owner == own => Ok(()),
+            Some((cluster, member)) => {
+                Err(DiskError::OtherOwner { cluster: ClusterId(cluster), member: MemberId(member) })
+            }
+            None => {
+                let bytes = encode(&own)?;
+                commit(&self.database, |change| {
+                    Ok(change.open_table(STATE)?.insert(OWNER, &*bytes).map(drop)?)
+                })
+            }
+        }
     }
 
     /// Uses a storage backend instead of a file.
