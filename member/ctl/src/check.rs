@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-use std::time::Duration;
+use std::thread;
+use std::time::{Duration, Instant};
 
 use raftring_member::status_report::Report;
 use raftring_member::tally::{Ruling, Sample, doubted_sources, tally};
@@ -12,7 +13,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::changes::send;
-use crate::client::Client;
+use crate::client::{Client, RETRY_PAUSE};
 use crate::exit::{Exit, Problem};
 use crate::operation::{Operation, Outcome, Setback, at_any_member};
 use crate::outdated::refuse_outdated;
@@ -27,6 +28,9 @@ const FAILED_COMPARISONS_MAX: usize = 3;
 
 /// A removal waits so long for one digest. A state machine that hangs must not keep its member from being removed.
 const DIGEST_TIME_MAX: Duration = Duration::from_secs(30);
+
+/// A stored verdict reaches a replica within a few heartbeats. One that is cut off from the root group gets it later.
+const MARK_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// What a check has found in one shard, or in a cluster without shards.
 #[derive(Default, Serialize)]
@@ -303,8 +307,22 @@ fn compare(client: &Client, survey: &Survey, shard: Option<u16>, id: u64) -> Res
         verdict.unstored = Some(NO_SAMPLE.to_owned());
     } else if !changes.is_empty() {
         verdict.unstored = store(client, survey, &verdict, &changes).err().map(|problem| problem.message);
+        if verdict.unstored.is_none() {
+            wait_for_marks(client, survey, &verdict, id);
+        }
     }
     Ok(verdict)
+}
+
+/// Waits until each replica that differs has learned that, so that none still answers when the command reports it.
+fn wait_for_marks(client: &Client, survey: &Survey, verdict: &Verdict, id: u64) {
+    let deadline = Instant::now() + MARK_TIME_MAX;
+    let order = json!({"call": "digest", "shard": verdict.shard, "check": id});
+    for member in verdict.different.iter().filter_map(|url| survey.find(url).ok()) {
+        while call(client, member, &order).is_ok_and(|outcome| !outcome.marked) && Instant::now() < deadline {
+            thread::sleep(RETRY_PAUSE);
+        }
+    }
 }
 
 /// This comes before the verdict, so that no right copy inherits the difference of its source. A copy that misses the call stays a

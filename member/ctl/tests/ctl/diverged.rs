@@ -102,11 +102,11 @@ fn a_replica_that_differs_refuses_local_calls_and_its_member_relays_the_others()
         shard.submit("a").wait().expect("a write");
         assert_eq!(replica.read(|part| part.0.clone()).wait(), Ok(b"a~".into()));
         site.expect(7, "check");
+        assert_eq!(replica.read(|_| ()).wait(), Err(REFUSED));
         let response =
             wait_for("the probe says so", || Some(probe(&site, 2)).filter(|it| it.contains("differ")));
         has(&response, if shards == 1 { " 503 " } else { " 200 " });
 
-        assert_eq!(replica.read(|_| ()).wait(), Err(REFUSED));
         assert_eq!(replica.read_stale(|_| ()).wait(), Err(REFUSED));
         assert_matches!(replica.backup().wait(), Err(Error::Refused(Refusal::DifferentReplica)));
         shard.submit("b").wait().expect("a write");
