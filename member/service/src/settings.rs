@@ -9,6 +9,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use raftring_member::raftring::Tls;
+use raftring_member::raftring::proto::peer_url::without_password;
 use raftring_member::{Config, Failure};
 
 use crate::{Result, wording};
@@ -118,16 +119,17 @@ fn unknown(names: &[String]) -> impl Iterator<Item = &String> {
 /// Of the addresses of a host name it prefers IPv4, as members do for `localhost`.
 fn address(name: &'static str) -> Result<Option<SocketAddr>> {
     let Some(text) = optional::<String>(name)? else { return Ok(None) };
+    let shown = without_password(&text);
     let advice = "give a host of this machine and a port, such as 127.0.0.1:8080";
     match text.to_socket_addrs() {
         Ok(found) => {
             Ok(Some(found.min_by_key(SocketAddr::is_ipv6).ok_or_else(|| format!("{name}: {advice}"))?))
         }
         Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
-            Err(wrong(name, format!("{text}: {error}; {advice}")).into())
+            Err(wrong(name, format!("{shown}: {error}; {advice}")).into())
         }
         // The name may resolve at the next start.
-        Err(error) => Err(format!("{name}: {text}: {error}; {advice}").into()),
+        Err(error) => Err(format!("{name}: {shown}: {error}; {advice}").into()),
     }
 }
 

@@ -7,7 +7,7 @@ use super::progress::{Patience, WAIT_MAX};
 use crate::group::status::view::View;
 use crate::wire::hello::{Hello, Hellos, Identity};
 use crate::wire::version::check_app_version;
-use crate::{Config, Failure};
+use crate::{Config, Failure, url};
 
 /// The limit instead of `WAIT_MAX` while a member waits for its state: its leader may have to take a large snapshot first, and
 /// its state machine must restore that snapshot.
@@ -98,6 +98,11 @@ impl Admission {
         membership.allowed.iter().filter(is_awaited).cloned().collect()
     }
 
+    fn lacks_tls_of_cluster(&self, own_url: &str) -> bool {
+        let members = &self.others.members;
+        !url::is_secure(own_url) && !members.is_empty() && members.values().all(|other| url::is_secure(other))
+    }
+
     /// Returns what the member waits for, or fails if it has waited for too long. `awaited` has the responses of the members that
     /// [`Self::awaited`] has returned.
     pub(crate) fn go_on(
@@ -131,6 +136,9 @@ impl Admission {
             format!("not all initial members vote: {}", missing.join(", "))
         } else if has_leader {
             format!("it waits for the leader's state: see the leader's log, and check that it reaches {url}")
+        } else if self.lacks_tls_of_cluster(url) {
+            "no leader has admitted it, and all members have TLS: give this member an https:// URL too"
+                .to_owned()
         } else if config.votes {
             let has_shards = config.shards > 0;
             let allow = config

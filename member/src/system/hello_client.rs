@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raftring::{Cores, GetError, GetOptions, get, post};
+use raftring::{Cores, GetError, GetOptions, TlsError, get, post};
 
 use crate::Config;
 use crate::wire::hello::{HELLO_BYTES_MAX, HELLO_PATH, Hello};
@@ -39,6 +39,9 @@ impl HelloClient {
             GetError::Connect(cause) => format!("{cause}: start it"),
             error => error.to_string(),
         })?;
+        if reply.status == 400 && reply.body.ends_with(b"HTTPS server.\n") {
+            return Err(TlsError::Required.to_string());
+        }
         let hello =
             str::from_utf8(&reply.body).ok().filter(|_| reply.status == 200).and_then(Hello::from_text);
         hello.ok_or_else(|| format!("status {}, and not the answer of a member", reply.status))

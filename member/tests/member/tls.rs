@@ -209,7 +209,7 @@ fn a_move_to_https_is_complete_only_with_a_certificate_that_the_others_accept() 
     let mut too_early = moved.clone();
     too_early.members = Vec::from_iter((0..3).map(|at| url(&site, at)));
     too_early.allow_plaintext = false;
-    assert_matches!(site.try_open(2, too_early), Err(Failure::Config { setting: "tls", .. }));
+    assert_matches!(site.try_open(2, too_early), Err(Failure::Config { setting: "members", .. }));
     let log = Log::of(&mut moved);
     let _third = site.try_open(2, moved).expect("a member");
     log.wait_for("no other member has reached this one");
@@ -275,8 +275,9 @@ fn no_member_without_tls_opens_a_cluster_that_has_a_secret() {
 
     // The joiner's own opt-out does not bind the cluster.
     plain.allow_plaintext = true;
-    let _joining = Member::start(site.root.path().join("plain"), plain, Words::default());
+    let joining = Member::start(site.root.path().join("plain"), plain, Words::default());
     log.wait_for("a member without TLS is not admitted");
+    eventually(|| joining.watch().progress().to_string().contains("all members have TLS"));
     let moved = first.move_member(&url(&site, 1), &site.url(1)).wait();
     assert_matches!(moved, Err(Error::Refused(Refusal::Url(_))));
     assert_eq!((first.status().voters.len(), first.status().learners.len()), (2, 0));

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
+use raftring_member::raftring::proto::peer_url::without_password;
 use raftring_member::{Config, Failure, Layout};
 
 use crate::messages::VERSION_OF_EXPIRE;
@@ -73,8 +74,7 @@ pub(crate) fn vocabulary(name: &str) -> Option<&'static str> {
         "name" => "KV_CLUSTER",
         "secret_file" => "RAFTRING_SECRET_FILE",
         "timeout" => "KV_TIMEOUT_MS",
-        "tls" => "RAFTRING_SECRET_FILE or RAFTRING_CERT",
-        "cert_file" => "RAFTRING_CERT",
+        "cert_file" | "tls" => "RAFTRING_CERT",
         "key_file" => "RAFTRING_KEY",
         "trusted_ca_file" => "RAFTRING_CACERT",
         "url" => "KV_URL",
@@ -91,7 +91,8 @@ fn required<T: FromStr<Err: Display>>(setting: &'static str) -> Result<T, Failur
 
 fn optional<T: FromStr<Err: Display>>(setting: &'static str) -> Result<Option<T>, Failure> {
     let value = env::var_os(setting).unwrap_or_default();
-    let invalid = |cause: &dyn Display| Failure::Config { setting, advice: format!("{value:?}: {cause}") };
+    let shown = without_password(&value.to_string_lossy());
+    let invalid = |cause: &dyn Display| Failure::Config { setting, advice: format!("{shown:?}: {cause}") };
     match value.to_str().map(str::trim) {
         None => Err(invalid(&"this is not UTF-8")),
         Some("") => Ok(None),

@@ -312,6 +312,7 @@ fn add_certificates(cluster: &mut Cluster) {
         fs::write(cluster.path(name), text).expect("a file");
     }
     cluster.environment.push(("KV_TLS_DIR", cluster.root().display().to_string()));
+    cluster.environment.push(("RAFTRING_PLAINTEXT", "allow".to_owned()));
 }
 
 #[test]

@@ -175,7 +175,7 @@ pub(crate) fn check_settings(config: &Config, state: &RaftState) -> Result<(), F
         if !other.urls().any(|url| url::is_secure(url))
             && let Err(advice) = state.check_scheme_of(&other.url)
         {
-            return Err(Failure::Config { setting: "tls", advice: format!("the member at {advice}") });
+            return Err(Failure::Config { setting: "members", advice: format!("the member at {advice}") });
         }
     }
     if let Some(other) = others().find(|_| config.lists_no_other()) {

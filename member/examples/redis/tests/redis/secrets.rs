@@ -107,3 +107,22 @@ fn no_program_prints_an_argument_that_it_does_not_expect() {
         refusal(ctl.args(["--cert", "--key", &secret]));
     }
 }
+
+#[test]
+#[ignore = "long"]
+fn no_program_prints_the_password_of_a_url() {
+    let cluster = Cluster::new(1, 1);
+    let url = format!("https://user:{MARK},{MARK}@127.0.0.1:1");
+    for variable in ["KV_URL", "KV_MEMBERS", "KV_CLIENT_LISTEN"] {
+        let [redis, service, _] = members_and_ctl(&cluster);
+        for mut member in [redis, service] {
+            refusal(member.env(variable, &url));
+        }
+    }
+    let [.., mut ctl] = members_and_ctl(&cluster);
+    refusal(ctl.args(["--endpoints", &url]));
+    for flag in ["--listen-peer-urls=", "--listen-client-urls=", "--initial-cluster=default="] {
+        let mut server = Command::new(built("raft_server", "-p raft_server"));
+        refusal(server.arg("--data-dir").arg(cluster.directory(1)).arg(format!("{flag}{url}")));
+    }
+}
