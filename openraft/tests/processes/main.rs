@@ -101,6 +101,13 @@ fn a_member_of_a_cluster_with_another_name_is_refused() {
     cluster.kill(1);
     cluster.name = "another map";
     cluster.start(1, Version::V010);
+    assert!(!cluster.members.wait(1).success());
+    assert!(cluster.members.log(1).contains("the file belongs to member 1 of cluster"));
+
+    // With a new file the member starts, and only its peers can refuse it.
+    std::fs::remove_file(cluster.file(1)).expect("it is there");
+    cluster.versions.remove(&1);
+    cluster.start(1, Version::V010);
     wait_until("it is refused", || cluster.members.log(1).contains("cluster ID mismatch"));
 }
 
