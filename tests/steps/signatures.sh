@@ -18,8 +18,10 @@ describe_libraries() {
 
 # The wrapper changes the hashes of the release's own crates, whose files would otherwise replace those of today's crates.
 describe_release() {
-    local source=$target/signatures/$signatures_release
-    mkdir -p "$source" && git archive "$signatures_release" | tar -x -C "$source" &&
+    local source=$target/signatures/released
+    # With another path or with the times of the commit, cargo would keep what it has built for an earlier comparison.
+    rm -rf "$source"
+    mkdir -p "$source" && git archive "$signatures_release" | tar -x --touch -C "$source" &&
         as_released with RUSTC_WORKSPACE_WRAPPER="$(command -v env)" describe_libraries "$source" "$logs/released"
 }
 
