@@ -91,10 +91,11 @@ step_go() {
 # Static programs take musl.
 step_musl() {
     local musl=${host%-gnu}-musl
-    if timeout 300 rustup target add "$musl"; then
+    # ring, which the member has by default, is partly in C.
+    if need musl-gcc musl-tools && timeout 300 rustup target add "$musl"; then
         step "musl" cargo check --locked --package raftring --package raftring-member --target "$musl"
     else
-        skip "musl: rustup could not install its standard library"
+        skip "musl: no musl-gcc, or rustup could not install its standard library"
     fi
 }
 
