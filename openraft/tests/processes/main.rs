@@ -108,7 +108,11 @@ fn a_member_of_a_cluster_with_another_name_is_refused() {
     std::fs::remove_file(cluster.file(1)).expect("it is there");
     cluster.versions.remove(&1);
     cluster.start(1, Version::V010);
-    wait_until("it is refused", || cluster.members.log(1).contains("cluster ID mismatch"));
+    let nodes = format!("1={} 2={}", cluster.client.address(1), cluster.client.address(2));
+    wait_until("it is refused", || {
+        cluster.client.ask(1, "POST /cluster", &nodes);
+        cluster.members.log(1).contains("cluster ID mismatch")
+    });
 }
 
 #[test]
