@@ -54,7 +54,7 @@ long_steps() {
 
 release_steps() {
     run unpublished benchmarks fuzz_targets musl go other_features packages dependents latest_openraft
-    run models simulations exhaustive heavy_tests etcd upgrades_from_0_9 old_upgrades deployment supervisors redis_clients
+    run models simulations exhaustive heavy_tests etcd deployment supervisors redis_clients
 }
 
 prepare "$@"

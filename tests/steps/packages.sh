@@ -164,7 +164,7 @@ test_latest_openraft() {
     cargo update openraft@0.10 &&
         cargo build "${packages[@]}" --examples &&
         cargo test "${packages[@]}" --no-fail-fast -- --include-ignored &&
-        cargo test "${packages[@]}" --test processes -- --include-ignored --skip "$with_0_9"
+        cargo test "${packages[@]}" --test processes -- --include-ignored --skip rolling_upgrade::
 }
 
 step_packages() {

@@ -34,7 +34,7 @@ unpublished+=("${published[@]/#/--exclude=}" --exclude=raftring-testkit)
 
 # Prints the arguments that leave out the long tests of other steps.
 skips() {
-    printf -- '--skip\n%s\n' "${computing[@]}" "${heavy[@]}" "${old_upgrades[@]}" "$with_0_9" "${with_new_etcd[@]}"
+    printf -- '--skip\n%s\n' "${computing[@]}" "${heavy[@]}" "${with_new_etcd[@]}"
 }
 mapfile -t without_other_steps < <(skips)
 
@@ -224,7 +224,7 @@ step_other_features() {
     [ "$all" = 1 ] || return 0
     step "transports with aws-lc" test_with --package raftring --features "raft-rs tls test-support" --test transport
     step "raftring-member with prost" test_with --package raftring-member --no-default-features --features prost-codec \
-        --lib --test released_files
+        --lib --test stored
 }
 
 step_fuzz() {

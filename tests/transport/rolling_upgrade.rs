@@ -1,182 +1,215 @@
-//! Members of the first release (commit 3fb1af7), which do not know links, beside today's. `raft_server` tests
-//! the same with whole members, `tests/run.sh --long`.
+//! A real build of the latest release beside today's transport: `tests/run.sh upgrades`.
 
 mod echo;
-mod engine;
 #[cfg(feature = "zstd")]
 mod inputs;
-mod links;
 
-use std::io::{Read, Write};
-use std::net::{TcpListener, TcpStream};
-use std::thread;
-use std::time::{Duration, Instant};
+use std::fs;
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::sync::{Arc, mpsc};
 
-use crate::common::{Member, app, peer_stats};
-use prost::Message as _;
-use raftring::buf::Pool;
-use raftring::proto::http::body::BodyDecoder;
-use raftring::proto::http::head::Framing;
-use raftring::proto::stream::{StreamReader, StreamReaderConfig};
-use raftring::raftpb::{Message, MessageType};
-use raftring::{Config, Cores, CoresConfig, Dialect, FrameLimits, StreamKind, Version, Via};
-use raftring_testkit::{PATIENCE, wait_until};
+use bytes::Bytes;
+use raftring::raftpb::{Message, MessageType, Snapshot, SnapshotMetadata};
+use raftring::{
+    Compression, Cores, CoresConfig, FileSource, Group, MemberId, Priority, Responder, SendError,
+    SnapshotFolder, StopOnDrop, StreamKind, Transport,
+};
+use raftring_testkit::{PATIENCE, ProcessCluster, own_host, release, wait_until};
 
-/// The members of the recording.
-const RELEASED: u64 = 0x1c6f_c0e1_5519_d5ec;
-const TODAYS: u64 = 0x3451_fd80_4db9_84c0;
+use self::echo::{GROUP, Receiver, reversed};
+use crate::common::{app, compressed_bytes, normalised};
 
-/// The requests that a member of the release sent, as recorded.
-const REQUESTS: [(StreamKind, &str); 2] = [
-    (
-        StreamKind::Msgapp,
-        "GET /raft/stream/msgapp/1c6fc0e15519d5ec HTTP/1.1\r\nHost: 127.0.0.1:35691\r\n\
-         User-Agent: Go-http-client/1.1\r\nConnection: raftring-echo\r\n\
-         X-Etcd-Cluster-Id: 450e9db37f41e035\r\nX-Min-Cluster-Version: 3.0.0\r\n\
-         X-Peerurls: http://127.0.0.1:49819\r\nX-Raft-To: 3451fd804db984c0\r\n\
-         X-Server-From: 1c6fc0e15519d5ec\r\nX-Server-Version: 3.4.23\r\nAccept-Encoding: gzip\r\n\r\n",
-    ),
-    (
-        StreamKind::Message,
-        "GET /raft/stream/message/1c6fc0e15519d5ec HTTP/1.1\r\nHost: 127.0.0.1:35691\r\n\
-         User-Agent: Go-http-client/1.1\r\nConnection: raftring-echo\r\n\
-         X-Etcd-Cluster-Id: 450e9db37f41e035\r\nX-Min-Cluster-Version: 3.0.0\r\n\
-         X-Peerurls: http://127.0.0.1:49819\r\nX-Raft-To: 3451fd804db984c0\r\n\
-         X-Server-From: 1c6fc0e15519d5ec\r\nX-Server-Version: 3.4.23\r\nAccept-Encoding: gzip\r\n\r\n",
-    ),
-];
-
-/// Its response to a request for either stream, also to one that offers a link.
-const RESPONSE: &str = "HTTP/1.1 200 OK\r\nX-Etcd-Cluster-Id: 450e9db37f41e035\r\nX-Server-Version: 3.4.23\r\n\
-                        Date: Sun, 20 Dec 2026 17:45:03 GMT\r\nConnection: raftring-echo\r\n\
-                        Transfer-Encoding: chunked\r\n\r\n";
-
-/// What it then sent on the `message` stream: a heartbeat of the stream and a MsgVote.
-const VOTE: &[u8] = b"0000001a\r\n\0\0\0\0\0\0\0\x12\x08\x08\x10\0\x18\0 \0(\x000\0@\0P\0X\0\r\n\
-    0000002a\r\n\0\0\0\0\0\0\0\x22\x08\x05\x10\xc0\x89\xe6\xed\x84\xb0\xff\xa84\
-    \x18\xec\xab\xe7\xa8\x95\x9c\xf0\xb7\x1c \x02(\x010\x02@\x02P\0X\0\r\n";
-
-fn start(cores: &Cores) -> Member {
-    Member::start(TODAYS, cores, "127.0.0.1:0".parse().expect("an address"), |config: &mut Config| {
-        config.cluster_id = 0x450e_9db3_7f41_e035.into();
-        config.server_version = Version::new(3, 4, 23);
-        config.probe_interval = None;
-        config.heartbeat_interval = Duration::from_millis(200);
-    })
+/// Today's transport, which checks what an [`echo`] sends back.
+struct Checker {
+    transport: StopOnDrop,
+    peer: u64,
+    group: Group,
+    messages: mpsc::Receiver<Message>,
+    group_messages: mpsc::Receiver<Message>,
+    snapshots: SnapshotFolder,
 }
 
-fn are_links(member: &Member) -> [bool; 2] {
-    let stats = peer_stats(member.transport(), RELEASED);
-    [stats.msgapp.is_link, stats.message.is_link]
-}
-
-fn read_head(stream: &mut TcpStream) -> String {
-    stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
-    let (mut head, mut byte) = (Vec::new(), [0]);
-    while !head.ends_with(b"\r\n\r\n") {
-        stream.read_exact(&mut byte).expect("a head");
-        head.push(byte[0]);
+impl Checker {
+    fn start(id: u64, peer: u64, directory: &Path) -> Self {
+        let snapshots = SnapshotFolder::open(directory).expect("a directory");
+        let receiver = || {
+            let (inputs, received) = mpsc::channel();
+            (Arc::new(Receiver { inputs, wrap: normalised, snapshots: snapshots.clone() }), received)
+        };
+        let (raft, messages) = receiver();
+        let (replica, group_messages) = receiver();
+        let mut config = echo::config(id);
+        config.compression = if cfg!(feature = "zstd") { Compression::All } else { Compression::Off };
+        config.requests = Some(Arc::new(|_: MemberId, body: Bytes, responder: Responder| {
+            responder.respond([&body[..], b"!"].concat());
+        }));
+        let cores = Cores::start(&CoresConfig::unpinned(1)).expect("cores start");
+        let transport = Transport::start(config, &cores, raft).expect("it starts").stop_on_drop();
+        let group = transport.open_group(GROUP, id, replica).expect("it is new");
+        group.add_replica(peer, peer);
+        Self { transport, peer, group, messages, group_messages, snapshots }
     }
-    String::from_utf8(head).expect("ASCII")
-}
 
-fn without_date(head: &str) -> String {
-    head.split_inclusive("\r\n").filter(|line| !line.starts_with("Date: ")).collect()
-}
-
-/// Reads etcd's stream up to the first message.
-fn read_message(stream: &mut TcpStream, kind: StreamKind) -> Message {
-    let config = StreamReaderConfig {
-        kind,
-        local: RELEASED.into(),
-        remote: TODAYS.into(),
-        limits: FrameLimits::default(),
-        dialect: Dialect::default(),
-        read_timeout: PATIENCE,
-    };
-    let (body, now) = (BodyDecoder::new(Framing::Chunked), Instant::now());
-    let mut reader = StreamReader::new(&config, body, &[], Pool::new(), now);
-    let mut messages = Vec::new();
-    while messages.is_empty() {
-        let (mut block, range) = reader.lend();
-        let count = stream.read(&mut block[range]).expect("more");
-        reader.handle_read(now, block, count, &mut messages).expect("valid frames");
+    fn message(&self, kind: MessageType, index: u64) -> Message {
+        let mut message = app(index, 3);
+        message.r#type = Some(kind as i32);
+        message.from = Some(self.transport.id().0);
+        message.to = Some(self.peer);
+        // Small entries are copied into a frame, and large ones are not.
+        message.entries[0].data =
+            Some(vec![index as u8; if index.is_multiple_of(50) { 200_000 } else { 20 }].into());
+        message.entries.truncate(usize::from(kind == MessageType::MsgApp));
+        normalised(message)
     }
-    messages.swap_remove(0)
+
+    /// Sends everything that a link carries, and a snapshot with this index.
+    fn exchange(&self, snapshot_index: u64) {
+        for kind in StreamKind::ALL {
+            assert_eq!(self.transport.until_linked(self.peer, kind).wait(PATIENCE), Ok(()));
+        }
+        wait_until("the links carry groups", || self.transport.carries_groups(self.peer));
+        for kind in
+            [MessageType::MsgApp, MessageType::MsgAppResp, MessageType::MsgHeartbeat, MessageType::MsgVote]
+        {
+            let sent: Vec<_> = (2..200).map(|index| self.message(kind, index)).collect();
+            assert_eq!(self.transport.send(sent.clone()).dropped, 0);
+            assert_echoed(&sent, &self.messages);
+            assert_eq!(
+                self.transport.send_groups(sent.iter().map(|one| (&self.group, one.clone()))).dropped,
+                0
+            );
+            assert_echoed(&sent, &self.group_messages);
+        }
+        for (kind, size) in StreamKind::ALL.into_iter().flat_map(|kind| [(kind, 0), (kind, 300_000)]) {
+            let body = vec![b'?'; size];
+            let response =
+                self.transport.request(self.peer, kind, body.clone(), PATIENCE).expect("it is sent");
+            assert!(
+                response.wait().expect("a response") == [&body[..], b"!"].concat(),
+                "{kind:?}, {size} bytes"
+            );
+        }
+        assert_eq!(self.transport.send_bytes(self.peer, Priority::Urgent, "?"), Err(SendError::Unsupported));
+        self.exchange_snapshot(snapshot_index);
+    }
+
+    fn exchange_snapshot(&self, index: u64) {
+        let database: Vec<_> = (0..3_000_000_u32).map(|at| (at % 251) as u8).collect();
+        let path = self.snapshots.file(index).with_file_name("outgoing");
+        fs::write(&path, &database).expect("a file");
+        let metadata = SnapshotMetadata { index: Some(index), term: Some(3), ..SnapshotMetadata::default() };
+        let snapshot = Snapshot { metadata: Some(metadata), ..Snapshot::default() };
+        let message = Message { snapshot: Some(Box::new(snapshot)), ..self.message(MessageType::MsgSnap, 1) };
+        let sent = self.transport.send_snapshot(message, FileSource::open(path).expect("it was written"));
+        assert_eq!(sent.wait(PATIENCE), Some(Ok(())));
+        assert_eq!(self.messages.recv_timeout(PATIENCE).expect("it comes back").snapshot_index(), index);
+        assert!(fs::read(self.snapshots.file(index)).expect("it was stored") == database);
+    }
 }
 
+fn assert_echoed(sent: &[Message], received: &mpsc::Receiver<Message>) {
+    for message in sent {
+        let echoed = received.recv_timeout(PATIENCE).expect("it comes back");
+        assert!(reversed(echoed) == *message, "{:?} {} has changed", message.kind(), message.index());
+    }
+}
+
+/// Goal: each release grants the credits that the other needs, expands what the other compresses, and confirms an orderly close.
+#[cfg(feature = "zstd")]
 #[test]
-fn a_member_of_the_release_gets_the_streams_that_it_requests() {
-    let cores = Cores::start(&CoresConfig::default()).expect("cores start");
-    let member = start(&cores);
-    member.transport().add_peer(RELEASED, ["http://127.0.0.1:1"]).expect("a valid peer");
-    let address = member.transport().local_addr().expect("it listens");
-    let mut streams = REQUESTS.map(|(kind, request)| {
-        let mut stream = TcpStream::connect(address).expect("it accepts");
-        stream.write_all(request.as_bytes()).expect("it is sent");
-        assert_eq!(without_date(&read_head(&mut stream)), without_date(RESPONSE), "{kind:?}");
-        (kind, stream)
-    });
-    wait_until("both streams are up", || {
-        let stats = peer_stats(member.transport(), RELEASED);
-        stats.msgapp.writer.heartbeats > 0 && stats.message.writer.heartbeats > 0
-    });
-    assert_eq!(are_links(&member), [false; 2]);
-    for (kind, stream) in &mut streams {
-        // The answer to an append leaves on the `message` stream, as from etcd.
-        let r#type = if *kind == StreamKind::Msgapp { MessageType::MsgApp } else { MessageType::MsgAppResp };
-        let sent =
-            Message { r#type: Some(r#type as i32), from: Some(TODAYS), to: Some(RELEASED), ..app(5, 2) };
-        assert_eq!(member.transport().send([sent]).accepted, 1);
-        let got = read_message(stream, *kind);
-        assert_eq!((got.kind(), got.from(), got.index()), (Some(r#type), TODAYS, 4));
-        stream.write_all(&[1]).expect("an echo is accepted");
-    }
-    assert!(member.transport().stop().wait(PATIENCE));
-}
+#[ignore = "long"]
+fn the_inputs_of_the_release_exchange_bytes_with_todays() {
+    use std::thread;
+    use std::time::Instant;
 
-#[test]
-fn the_streams_of_a_member_of_the_release_are_read() {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
-    let address = listener.local_addr().expect("bound");
-    let cores = Cores::start(&CoresConfig::default()).expect("cores start");
-    let member = start(&cores);
-    member.transport().add_peer(RELEASED, [format!("http://{address}")]).expect("a valid peer");
-    let append = Message { from: Some(RELEASED), to: Some(TODAYS), ..app(5, 2) }.encode_to_vec();
-    let served = thread::spawn(move || {
-        [0; 2].map(|_| {
-            let (mut stream, _) = listener.accept().expect("a dial");
-            let request = read_head(&mut stream);
-            assert!(request.contains("\r\nConnection: raftring-echo, raftring-link\r\n"), "{request}");
-            stream.write_all(RESPONSE.as_bytes()).expect("it is sent");
-            if request.contains("/message/") {
-                stream.write_all(VOTE).expect("it is sent");
-            } else {
-                // A heartbeat of the stream, and an append.
-                write!(stream, "{:08x}\r\n", 10 + append.len()).expect("it is sent");
-                let len = (append.len() as u64).to_be_bytes();
-                stream.write_all(&[&[0, 2][..], &len, &append, b"\r\n"].concat()).expect("it is sent");
+    use raftring::Input;
+
+    use crate::common::compressed_bytes_in;
+    use crate::released_surface::closing::CLOSE_WAIT;
+
+    let Some(program) = release::program("examples/upgrade_inputs") else { return };
+    for (id, peer) in [(1, 2), (2, 1)] {
+        let (peers, mut inputs) = inputs::start(id).expect("it starts");
+        let transport = peers.transport();
+        let mut cluster = ProcessCluster::new(own_host());
+        launch_peer(&mut cluster, &program, transport, peer);
+        for priority in [Priority::Urgent, Priority::Bulk] {
+            assert_eq!(transport.until_linked(peer, priority.into()).wait(PATIENCE), Ok(()));
+            // Together these messages exceed the first credit of 4 MiB.
+            for size in [0, 1, 20, 2_048, 70_000].into_iter().chain([1 << 20; 6]) {
+                let sent = Bytes::from_iter((0..size).map(|at| (at % 251) as u8));
+                assert_eq!(peers.try_send(peer, priority, sent.clone()), Ok(()));
+                let echoed = loop {
+                    match inputs.recv_timeout(PATIENCE).expect("it comes back") {
+                        Input::Message { from, priority, bytes } => break (from, priority, bytes),
+                        Input::Connected { .. } | Input::Loss { .. } | Input::Unreachable { .. } => {}
+                        input => panic!("{input:?}"),
+                    }
+                };
+                assert!(echoed == (MemberId(peer), priority, sent), "{priority:?}, {size} bytes");
             }
-            // The echo of the heartbeat, and no hello.
-            let mut echo = [0];
-            stream.read_exact(&mut echo).expect("an echo");
-            assert_eq!(echo, [1], "{request}");
-            stream
-        })
-    });
-    let mut got = [0; 2].map(|_| {
-        let got = member.application.next(PATIENCE).expect("it arrives");
-        (got.origin.via, got.message.kind(), got.message.from(), got.message.index())
-    });
-    got.sort_by_key(|(via, ..)| *via == Via::Message);
-    assert_eq!(
-        got,
-        [
-            (Via::Msgapp, Some(MessageType::MsgApp), RELEASED, 4),
-            (Via::Message, Some(MessageType::MsgVote), RELEASED, 2),
-        ]
-    );
-    assert_eq!(are_links(&member), [false; 2]);
-    drop(served.join().expect("no panic"));
-    assert!(member.transport().stop().wait(PATIENCE));
+        }
+
+        // The thread that takes the inputs also reads the links.
+        let reader = thread::spawn(move || while inputs.recv().is_some() {});
+        // A stream adds its counters to the metrics only at its next tick.
+        wait_until("both have halved their bytes", || {
+            let response = transport.request(peer, StreamKind::Message, "", PATIENCE).expect("it is sent");
+            let metrics = String::from_utf8(response.wait().expect("its metrics").into()).expect("UTF-8");
+            let sizes = [compressed_bytes(transport), compressed_bytes_in(&metrics)];
+            sizes.iter().all(|&[before, after]| before > 6 << 20 && after < before / 2)
+        });
+
+        let began = Instant::now();
+        let stop = transport.stop();
+        assert!(stop.wait(PATIENCE));
+        assert!(stop.is_delivered() || began.elapsed() >= CLOSE_WAIT);
+        reader.join().expect("no panic");
+    }
+}
+
+fn url_of(transport: &Transport) -> String {
+    format!("http://{}", transport.local_addrs()[0])
+}
+
+/// Starts the program of `echo.rs` or `inputs.rs` as member 0 of `cluster`, and adds it to `transport` with the id `peer`.
+fn launch_peer(cluster: &mut ProcessCluster, program: &Path, transport: &Transport, peer: u64) {
+    let mut command = Command::new(program);
+    command
+        .args([peer.to_string(), transport.id().0.to_string(), url_of(transport)])
+        .arg(cluster.directory(0));
+    let lines = cluster.spawn(0, command.stdin(Stdio::piped()).stdout(Stdio::piped())).take_lines();
+    transport.add_peer(peer, [lines.recv().expect("its URL")]).expect("a valid peer");
+}
+
+/// Goal: appends, other messages, groups, requests and snapshots pass in both directions between the release and today's
+/// transport, and again once that member is upgraded. Either release has the lower id once.
+#[test]
+#[ignore = "long"]
+fn a_member_of_the_release_is_upgraded_beside_todays() {
+    let Some(program) = release::program("examples/upgrade_echo") else { return };
+    for (id, peer) in [(1, 2), (2, 1)] {
+        let mut cluster = ProcessCluster::new(own_host());
+        let checker = Checker::start(id, peer, &cluster.path("checker"));
+        launch_peer(&mut cluster, &program, &checker.transport, peer);
+        checker.exchange(10);
+        let [before, after] = compressed_bytes(&checker.transport);
+        if cfg!(feature = "zstd") {
+            assert!(after < before / 2, "{before} bytes became {after}");
+        } else {
+            assert_eq!([before, after], [0, 0]);
+        }
+
+        cluster.kill(0);
+        wait_until("the links are lost", || {
+            StreamKind::ALL.iter().all(|&kind| !checker.transport.is_linked(peer, kind))
+        });
+        let upgraded =
+            echo::start(peer, id, &url_of(&checker.transport), &cluster.directory(0)).expect("it starts");
+        checker.transport.update_peer(peer, [url_of(&upgraded)]).expect("a valid URL");
+        checker.exchange(20);
+        let [before, after] = compressed_bytes(&checker.transport);
+        assert_eq!(after < before, cfg!(feature = "zstd"));
+    }
 }

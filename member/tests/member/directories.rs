@@ -1,54 +1,13 @@
-//! Data directories that are old, open to all, damaged, deleted or in use.
+//! Data directories that are open to all, damaged, deleted or in use.
 
 use std::fs;
 use std::ops::ControlFlow;
 use std::path::Path;
 
-use raftring_member::{ClientId, Config, Error, Failure, LogEntry, inspect, read_log, recover};
-use raftring_testkit::{PATIENCE, assert_private, mode, set_mode, take_turn};
+use raftring_member::{Config, Failure, LogEntry, inspect, read_log, recover};
+use raftring_testkit::{assert_private, mode, set_mode};
 
 use crate::cluster::{Log, Site, together, words};
-
-/// `tests/released/` has a directory for each format. None of them may ever change.
-#[test]
-fn a_directory_of_format_1_opens_and_is_migrated() {
-    let site = released("1");
-    // The second start reads what the first has migrated.
-    (0..2).for_each(|_| check_released(&site));
-    assert!(fs::read(site.dir(0).join("member.wal")).expect("a manifest").starts_with(b"RAFTRWAL\x02\0\0\0"));
-}
-
-#[test]
-fn a_directory_of_format_2_opens() {
-    let site = released("2");
-    check_released(&site);
-}
-
-fn released(format: &str) -> Site {
-    let site = Site::new(1);
-    fs::create_dir(site.dir(0)).expect("a directory");
-    for file in fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released").join(format))
-        .expect("a directory")
-    {
-        let file = file.expect("a file");
-        fs::copy(file.path(), site.dir(0).join(file.file_name())).expect("a copy");
-    }
-    site
-}
-
-fn check_released(site: &Site) {
-    // The directories of both formats have this URL.
-    let _turn = take_turn("127.0.59.1");
-    let mut config = Config::new("words", "http://127.0.59.1:23800", [""; 0]);
-    config.timeout = PATIENCE;
-    let member = site.try_open(0, config).expect("a member");
-    assert_eq!(words(&member), ["in", "the snapshot", "and in", "the log"]);
-    assert_eq!(member.write_once(ClientId(3), 7, "again").wait(), Err(Error::AppliedBefore));
-    assert_eq!(member.write_once(ClientId(9), 1, "again").wait(), Err(Error::AppliedBefore));
-    assert_eq!(member.status().voters, ["http://127.0.59.1:23800"]);
-    assert_eq!(member.remove("http://allowed:1").wait(), Ok(()));
-    assert_eq!(member.allow("http://allowed:1").wait(), Ok(()));
-}
 
 #[test]
 fn other_users_cannot_read_the_data() {

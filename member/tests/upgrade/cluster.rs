@@ -1,4 +1,4 @@
-//! Processes of the servers in this directory, each of either release, which write without end.
+//! Processes of the program in `server/`, each of either release, which write without end.
 
 use std::array;
 use std::collections::{BTreeMap, HashSet};
@@ -40,7 +40,7 @@ pub(crate) struct Cluster {
     pub(crate) urls: [String; 6],
     /// The number of initial members.
     pub(crate) initial: usize,
-    /// The version of the application for the next starts. Only programs with shards and the API of 0.5.0 read it.
+    /// The version of the application for the next starts. Only members with shards read it.
     pub(crate) app_version: u16,
     starts: usize,
     outputs: BTreeMap<usize, Output>,
@@ -60,7 +60,7 @@ impl Cluster {
         cluster
     }
 
-    pub(crate) fn without_members(kind: Kind, initial: usize) -> Self {
+    fn without_members(kind: Kind, initial: usize) -> Self {
         let local = ProcessCluster::new(own_host());
         let urls = array::from_fn(|at| local.url(at));
         let acked = Acked::default();
@@ -80,7 +80,6 @@ impl Cluster {
         command.arg((self.starts + 1).to_string()).arg(self.directory(at)).arg(&self.urls[at]);
         command.args(&self.urls[..self.initial]);
         command.env("RAFTRING_TOKEN", TOKEN).env("APP_VERSION", self.app_version.to_string());
-        // Releases before 0.8.0 ignore this, so an upgrade of their members with shards turns it on.
         command.env("RAFTRING_COMPRESSION", "all");
         match self.kind {
             Kind::WithoutShards => command.envs((at == REPLICA).then_some(("READ_REPLICA", "1"))),
@@ -91,13 +90,8 @@ impl Cluster {
     }
 
     pub(crate) fn launch(&mut self, at: usize, build: &Build) {
-        self.launch_with(at, build, &[]);
-    }
-
-    /// Starts a member with further variables in its environment.
-    pub(crate) fn launch_with(&mut self, at: usize, build: &Build, variables: &[(&str, &str)]) {
         let mut command = self.command(at, build);
-        command.envs(variables.iter().copied()).stdin(Stdio::piped()).stdout(Stdio::piped());
+        command.stdin(Stdio::piped()).stdout(Stdio::piped());
         let lines = self.local.spawn(at, &mut command).take_lines();
         self.starts += 1;
         self.outputs.insert(at, Output::read(lines, self.starts, self.acked.clone()));
@@ -118,13 +112,6 @@ impl Cluster {
             self.kill(at);
         }
         self.launch(at, build);
-    }
-
-    /// Runs a program that must refuse to start, and returns its message.
-    pub(crate) fn failure(&self, at: usize, build: &Build) -> String {
-        let output = self.command(at, build).output().expect("it starts");
-        assert!(!output.status.success());
-        String::from_utf8_lossy(&output.stderr).into_owned()
     }
 
     #[track_caller]
@@ -185,7 +172,7 @@ impl Cluster {
     }
 
     /// The settings of an initial member.
-    pub(crate) fn config(&self, at: usize) -> Config {
+    fn config(&self, at: usize) -> Config {
         Config::new("upgrade", &self.urls[at], &self.urls[..self.initial])
     }
 

@@ -41,28 +41,18 @@ fn remove(cluster: &mut Cluster, ctl: &Ctl, at: usize) {
     cluster.wait_for_removal(at);
 }
 
-/// Lets the `raftring-ctl` of a build restore a backup at one member, and returns its exit code and its JSON.
-pub(crate) fn try_restore(
-    build: &Build,
-    cluster: &Cluster,
-    at: usize,
-    backup: &str,
-    flags: &[&str],
-) -> (i32, Value) {
-    let directory = cluster.file(&at.to_string());
-    let urls = cluster.urls[..cluster.initial].join(",");
-    let arguments = ["restore", "--name=upgrade", backup, &directory, &cluster.urls[at], &urls];
-    cluster.ctl(build).run(&[&arguments, flags].concat())
-}
-
+/// Lets the `raftring-ctl` of a build restore a backup at member 0.
 #[track_caller]
-pub(crate) fn restore_with(build: &Build, cluster: &Cluster, at: usize, backup: &str, flags: &[&str]) {
-    let (code, result) = try_restore(build, cluster, at, backup, flags);
+fn restore_with(build: &Build, cluster: &Cluster, backup: &str) {
+    let directory = cluster.file("0");
+    let urls = cluster.urls[..cluster.initial].join(",");
+    let arguments = ["restore", "--name=upgrade", backup, &directory, &cluster.urls[0], &urls];
+    let (code, result) = cluster.ctl(build).run(&arguments);
     assert_eq!(code, 0, "{result}");
 }
 
 /// Starts the members of a restored cluster, and checks that they have all writes of the backup.
-pub(crate) fn check_restored(mut cluster: Cluster, build: &Build) {
+fn check_restored(mut cluster: Cluster, build: &Build) {
     cluster.launch_all(build);
     cluster.settle();
     cluster.check();
@@ -80,7 +70,7 @@ pub(crate) fn operate_members_without_shards(operator: &Build, members: &Build, 
     check_status(&ctl, &cluster.urls[..REPLICA]);
     let backup = cluster.next_backup();
     ctl.until_done(&["backup", &backup.path]);
-    // A job replaces its last backup, also if the members do not write the id of their cluster into it.
+    // A job replaces its last backup.
     ctl.until_done(&["backup", &backup.path]);
     cluster.restore(backup, today);
     cluster.check();
@@ -109,7 +99,7 @@ pub(crate) fn operate_members_with_spread_shards(operator: &Build, members: &Bui
     check_status(&ctl, &cluster.urls[..3]);
     cluster.check();
     drop(cluster);
-    restore_with(today, &restored, 0, &backup, &[]);
+    restore_with(today, &restored, &backup);
     check_restored(restored, members);
 }
 
@@ -127,7 +117,7 @@ pub(crate) fn check_all(cluster: &mut Cluster, ctl: &Ctl) {
 
 /// Repeats `check` of shard 1 until it has compared all replicas and stored its result. Returns the members that differ.
 #[track_caller]
-pub(crate) fn find_different(ctl: &Ctl) -> Value {
+fn find_different(ctl: &Ctl) -> Value {
     wait_for("all replicas are compared", || {
         let (code, mut result) = ctl.run(&["check", "1"]);
         (result["complete"] == true && result["checks"][0]["unstored"].is_null()).then(|| {
@@ -137,56 +127,24 @@ pub(crate) fn find_different(ctl: &Ctl) -> Value {
     })
 }
 
-/// Lets the replica of shard 1 at member 2 differ, and has `check` mark it.
-pub(crate) fn mark_one_replica(cluster: &mut Cluster, ctl: &Ctl) {
+/// Lets the replica of shard 1 at member 2 differ, has `check` mark it, and rebuilds it as `status` advises.
+pub(crate) fn repair_one_replica(cluster: &mut Cluster, ctl: &Ctl) {
+    let url = cluster.urls[2].clone();
     check_status(ctl, &cluster.urls[..3]);
     cluster.ask(2, "corrupt 1 7");
-    assert_eq!(find_different(ctl), json!([cluster.urls[2]]));
-    wait_for_advice(cluster, ctl);
-}
-
-/// Waits until `status` advises to rebuild the replica of [`mark_one_replica`].
-pub(crate) fn wait_for_advice(cluster: &Cluster, ctl: &Ctl) {
-    let cure = format!("rebuild-replica {} 1", cluster.urls[2]);
+    assert_eq!(find_different(ctl), json!([url]));
     wait_until("the status names the cure", || {
         let (code, status) = ctl.run(&["status"]);
-        code == 7 && status["problems"].to_string().contains(&cure)
+        code == 7 && status["problems"].to_string().contains(&format!("rebuild-replica {url} 1"))
     });
-}
 
-/// Rebuilds the replica of shard 1 at a member, and waits as the command advises.
-#[track_caller]
-pub(crate) fn rebuild(cluster: &Cluster, ctl: &Ctl, at: usize, flags: &[&str]) {
-    let count_replaced = || {
-        let entries = fs::read_dir(cluster.directory(at)).expect("a directory").flatten();
-        entries.filter(|entry| entry.file_name().to_string_lossy().starts_with("replaced-shard-1-")).count()
-    };
-    let replaced = count_replaced();
-    let result = ctl.until_done(&[&["rebuild-replica", &cluster.urls[at], "1"], flags].concat());
-    assert_eq!(result["rebuilding"], json!([1]));
-    wait_until("the replica is given up", || count_replaced() > replaced);
+    assert_eq!(ctl.until_done(&["rebuild-replica", &url, "1"])["rebuilding"], json!([1]));
+    wait_until("the replica is given up", || {
+        let mut entries = fs::read_dir(cluster.directory(2)).expect("a directory").flatten();
+        entries.any(|entry| entry.file_name().to_string_lossy().starts_with("replaced-shard-1-"))
+    });
     ctl.until_done(&["wait", "--can-lose-voter", "--timeout=1m"]);
-}
-
-#[track_caller]
-pub(crate) fn check_repaired(cluster: &mut Cluster, ctl: &Ctl, noise: &str) {
     check_all(cluster, ctl);
     check_status(ctl, &cluster.urls[..3]);
-    assert_eq!([0, 1, 2].map(|at| cluster.ask(at, "noise 1")), [noise; 3]);
-}
-
-/// Goal: today's members find the mark in the files of the release, because no member of that release runs and no check is repeated.
-pub(crate) fn upgrade_with_a_marked_replica(cluster: &mut Cluster, old: &Build, new: &Build) {
-    let old_ctl = cluster.ctl(old);
-    mark_one_replica(cluster, &old_ctl);
-    // The check leaves the log of the shard, so that no start applies it again.
-    cluster.wait_for_snapshots();
-    cluster.kill_all();
-
-    cluster.launch_all(new);
-    let new_ctl = cluster.ctl(new);
-    wait_for_advice(cluster, &new_ctl);
-    wait_until("its member relays queries to a replica that is right", || cluster.ask(2, "noise 1") == "0");
-    rebuild(cluster, &new_ctl, 2, &[]);
-    check_repaired(cluster, &new_ctl, "0");
+    assert_eq!([0, 1, 2].map(|at| cluster.ask(at, "noise 1")), ["0"; 3]);
 }

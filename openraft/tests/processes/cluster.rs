@@ -26,7 +26,7 @@ pub(crate) enum Version {
     V09,
     V010,
     V010WithPreVotes,
-    /// The program of raftring 0.9.0 with this name.
+    /// The program of the latest release of raftring with this name.
     Released(&'static str),
 }
 
@@ -120,7 +120,7 @@ impl Cluster {
         if version == Version::V09 {
             command.arg(example("member_09")).args(arguments);
         } else if let Version::Released(name) = version {
-            command.arg(release::program(name, release::V0_9).expect("it is built")).args(arguments);
+            command.arg(release::program(name).expect("it is built")).args(arguments);
         } else {
             command.arg(std::env::current_exe().expect("this program"));
             command.args(["--exact", "member", "--nocapture"]).env(ARGUMENTS, arguments.join("\n"));

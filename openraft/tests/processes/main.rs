@@ -4,10 +4,10 @@ mod cluster;
 mod commands;
 #[path = "../../examples/map/mod.rs"]
 mod map;
+mod rolling_upgrade;
 #[path = "../../examples/server/mod.rs"]
 mod server;
 mod upgrade;
-mod with_0_9;
 
 use std::process::Command;
 

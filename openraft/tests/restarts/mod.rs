@@ -127,11 +127,11 @@ async fn a_file_that_is_cut_short_after_a_crash_is_reported_as_invalid() {
 }
 
 /// The example `member_09` of the first release with `Disk` wrote this file, and was killed. Its snapshot has five keys, and
-/// its log five more. Change the files in `released/` only by adding.
+/// its log five more. No file in `fixtures/` may ever change.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_file_of_a_release_opens_whole() {
     let written = (0..10).map(|n| (format!("key{n}"), format!("value{n}")));
-    check_released("1.redb", [4, 11], written.collect()).await;
+    check_stored("1.redb", [4, 11], written.collect()).await;
 }
 
 /// The example `three_processes` of 0.9.0 wrote this file with redb 2.6 and postcard 1, and was killed. Its snapshot has 150 keys,
@@ -140,14 +140,14 @@ async fn the_file_of_a_release_opens_whole() {
 async fn the_file_of_0_9_0_opens_whole() {
     let value = |n: usize| format!("ü{n}").repeat(if n % 100 == 1 { 5000 } else { n % 20 });
     let written = (0..300).map(|n| (format!("key{n}"), value(n)));
-    check_released("0.9.0.redb", [140, 301], written.collect()).await;
+    check_stored("0.9.0.redb", [140, 301], written.collect()).await;
 }
 
-async fn check_released(name: &str, [purged, last]: [u64; 2], written: BTreeMap<String, String>) {
-    let released = format!("{}/tests/released/{name}.gz", env!("CARGO_MANIFEST_DIR"));
-    let unpacked = Command::new("gzip").args(["-dc", &released]).output().expect("gzip is installed");
+async fn check_stored(name: &str, [purged, last]: [u64; 2], written: BTreeMap<String, String>) {
+    let fixture = format!("{}/tests/fixtures/{name}.gz", env!("CARGO_MANIFEST_DIR"));
+    let unpacked = Command::new("gzip").args(["-dc", &fixture]).output().expect("gzip is installed");
     assert!(unpacked.status.success());
-    let path = std::env::temp_dir().join(format!("raftring-released-{}-{name}", std::process::id()));
+    let path = std::env::temp_dir().join(format!("raftring-stored-{}-{name}", std::process::id()));
     std::fs::write(&path, unpacked.stdout).expect("a file");
     set_mode(&path, 0o644);
     let mut disk = Disk::open(&path).expect("it can be opened");

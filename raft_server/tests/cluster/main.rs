@@ -13,7 +13,7 @@
 //! | parted | `a_member_whose_packets_vanish_accepts_nothing_and_is_back_within_two_election_timeouts`, `a_member_whose_messages_are_cut_accepts_nothing_and_is_back_within_two_election_timeouts` |
 //! | all at once | `all_members_killed_at_once_lose_nothing_that_was_acknowledged`, `members_that_are_ended_in_order_come_back_as_they_were` |
 //! | upgrades | `members_of_the_release_are_replaced_one_by_one_under_writes`, `members_of_the_release_are_replaced_beside_an_etcd`, `etcd_members_are_upgraded_beside_one_of_ours_and_the_clusters_version_rises` |
-//! | data of the release | `the_data_of_the_release_open_whole` |
+//! | data of releases | `the_data_of_the_first_release_open_whole`, `the_data_of_0_9_0_open_whole` |
 //! | disks | `all_members_without_power_at_once_lose_nothing_that_was_acknowledged`, `followers_whose_disk_stands_still_acknowledge_nothing`, `a_member_without_space_for_a_snapshot_goes_on`, `a_member_that_lost_what_it_promised_does_not_start_and_is_replaced` |
 //! | URLs | `members_ask_each_other_at_sockets_and_at_addresses_with_a_zone`, `a_first_start_that_fails_because_of_an_address_can_be_corrected`, `a_member_starts_again_at_another_address_with_the_same_initial_cluster` |
 //! | TLS | `members_with_certificates_of_their_own_making_are_one_cluster`, `members_and_clients_check_each_others_certificates`, `a_running_cluster_changes_to_https_member_by_member`, `flags_for_certificates_that_cannot_work_are_refused_before_anything_is_written` |
@@ -30,6 +30,7 @@ mod containers;
 mod disk;
 mod door;
 mod duties;
+mod etcd_upgrades;
 mod etcdctl;
 mod full;
 mod history;
@@ -43,14 +44,14 @@ mod network;
 mod operation;
 mod partition;
 mod power;
-mod released;
 mod restarts;
 mod restored;
+mod rolling_upgrade;
 mod seccomp;
 mod secure;
 mod status;
+mod stored;
 mod tell;
 mod torn;
-mod upgrades;
 mod urls;
 mod users;

@@ -176,3 +176,12 @@ fn a_member_catches_up_on_60_megabytes_in_bounded_memory() {
     tell(format!("the member that caught up has used {peak_mib} MiB"));
     assert!(peak_mib <= PEAK_MIB_MAX, "{peak_mib} MiB");
 }
+
+#[test]
+fn the_read_timeout_keeps_its_flag_and_its_default() {
+    let output = Command::new(env!("CARGO_BIN_EXE_raft_server")).arg("--help").output().expect("it starts");
+    let help = String::from_utf8(output.stdout).expect("text");
+    let (_, description) = help.split_once("--raft-read-timeout <").expect("the flag");
+    let (_, default) = description.split_once("[default: ").expect("a default");
+    assert!(default.starts_with("5s]"), "{help}");
+}

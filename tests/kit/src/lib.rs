@@ -4,6 +4,7 @@
 //! leave no process behind, and wait for conditions instead of for a time.
 
 mod address;
+mod archive;
 mod claim;
 mod cluster;
 mod ctl;
@@ -19,6 +20,7 @@ mod skip;
 mod wait;
 
 pub use address::{free_port, own_host};
+pub use archive::unpack_fixture;
 pub use claim::{Claim, take_turn};
 pub use cluster::ProcessCluster;
 pub use ctl::{Ctl, TOKEN};

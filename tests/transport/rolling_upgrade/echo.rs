@@ -1,5 +1,5 @@
-//! A member that sends back whatever it receives. `tests/run.sh` also builds this file as a program against each
-//! release since 03b039b, so it uses only that release's API.
+//! A member that sends back whatever it receives. `tests/run.sh` also builds this file as a program against the
+//! latest release, so it uses only that release's API.
 
 use std::error::Error;
 use std::path::Path;

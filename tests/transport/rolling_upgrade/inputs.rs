@@ -1,5 +1,5 @@
 //! An engine on `Inputs` that compresses, and sends back the bytes that it receives. `tests/run.sh` also builds this file as a
-//! program against 0.7.0 and 0.8.0, so it uses only the API of 0.7.0.
+//! program against the latest release, so it uses only that release's API.
 
 use std::error::Error;
 use std::time::Duration;
@@ -32,14 +32,13 @@ fn main() -> Result<(), Box<dyn Error>> {
     peers.transport().add_peer(peer.parse::<u64>()?, [url.as_str()])?;
     println!("http://{}", peers.transport().local_addrs()[0]);
     thread::spawn(move || {
-        while let Some(input) = inputs.receive(None) {
+        while let Some(input) = inputs.recv() {
             match input {
                 Input::Message { from, priority, bytes } => {
                     peers.transport().until_linked(from, priority.into()).wait(TIMEOUT).expect("a link");
                     peers.try_send(from, priority, bytes).expect("it is sent");
                 }
                 Input::Request { responder, .. } => responder.respond(peers.transport().metrics_text()),
-                Input::Stopped => return,
                 _ => {}
             }
         }

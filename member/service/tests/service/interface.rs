@@ -256,3 +256,12 @@ fn the_commands_that_run_sh_prints_work() {
         "{output:?}"
     );
 }
+
+#[test]
+fn the_metrics_keep_their_names() {
+    let mut cluster = Cluster::of_one();
+    cluster.start(&[0]);
+    assert_eq!(cluster.gauge(0, "kv_started"), 1);
+    assert_eq!(cluster.gauge(0, "kv_watches"), 0);
+    assert!(cluster.gauge(0, "kv_watches_max") > 0);
+}

@@ -7,5 +7,5 @@ mod limits;
 mod load;
 mod migration;
 mod operations;
-mod released;
-mod with_0_9;
+mod rolling_upgrade;
+mod stored;

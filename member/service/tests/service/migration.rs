@@ -3,12 +3,12 @@
 //! A build of e6379cb5 wrote them, as a cluster of one. It put 400 keys, deleted each seventh, and put 400 keys with one lease.
 //! It had `KV_LOG_BYTES=1024`, so only the database has those changes. That is the directory `stopped`. After a restart with the
 //! default it put 20 more keys and was killed, so those are durable only in the log. That is the directory `killed`.
+//! That build started a copy of it to take the `backup` in `0.9.0-backup.tar.gz`.
 
-use std::fs;
+use std::fs::{self, File};
 use std::os::unix::fs::symlink;
-use std::process::Command;
 
-use raftring_testkit::{Need, mode, skip};
+use raftring_testkit::{Need, mode, skip, unpack_fixture};
 use serde_json::Value;
 
 use crate::cluster::Cluster;
@@ -51,9 +51,7 @@ impl Released {
             ("KV_MEMBERS", URL.into()),
             ("KV_PEER_LISTEN", listen),
         ]);
-        let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released/0.9.0.tar.gz");
-        let status = Command::new("tar").args(["-xzf", archive, name]).current_dir(cluster.root()).status();
-        assert!(status.expect("tar is installed").success());
+        unpack_fixture(env!("CARGO_MANIFEST_DIR"), "0.9.0", cluster.root());
         fs::rename(cluster.path(name), cluster.directory(0)).expect("it is ours");
         Self { cluster, keys: if name == "killed" { 420 } else { 400 } }
     }
@@ -99,6 +97,15 @@ impl Released {
 fn the_directories_of_0_9_0_open_whole() {
     Released::unpack("stopped").check();
     Released::unpack("killed").check();
+}
+
+#[test]
+fn the_backup_of_0_9_0_is_restored() {
+    let cluster = Cluster::of_one();
+    unpack_fixture(env!("CARGO_MANIFEST_DIR"), "0.9.0-backup", cluster.root());
+    let backup = File::open(cluster.path("backup")).expect("a file");
+    assert!(cluster.command(0).arg("restore").stdin(backup).status().expect("it starts").success());
+    Released { cluster, keys: 420 }.check();
 }
 
 #[test]

@@ -7,7 +7,6 @@ mod leadership;
 mod machines;
 mod membership;
 mod processes;
-mod released;
 mod released_0_4;
 mod released_0_5;
 mod released_0_6;

@@ -10,18 +10,13 @@ use raftring_member::ReplicaKey;
 use raftring_testkit::release::Build;
 use raftring_testkit::{Ctl, wait_for, wait_until};
 
-use crate::cluster::{Cluster, PROGRAM};
+use crate::cluster::Cluster;
 
 /// So many counters leave no shard empty.
-const COUNTERS: usize = 32;
+pub(crate) const COUNTERS: usize = 32;
 
 /// The rows of one replica, by their keys without the key of the replica.
 pub(crate) type Rows = BTreeMap<Vec<u8>, Vec<u8>>;
-
-/// The build of a release, and today's.
-pub(crate) fn builds(commit: &str) -> Option<(Build, Build)> {
-    Some((Build::released("redis", commit)?, Build::todays(PROGRAM)))
-}
 
 /// A cluster whose members are of either release, and whose counters all have the same value.
 pub(crate) struct Mixed {
@@ -99,11 +94,9 @@ pub(crate) fn key_of(replica: &Path) -> ReplicaKey {
     ReplicaKey::of(&replica.join("state")).expect("a directory").expect("a key")
 }
 
-/// Reads the database of a stopped member, in the format of either release.
+/// Reads the database of a stopped member.
 pub(crate) fn read_database(cluster: &Cluster, at: usize) -> BTreeMap<ReplicaKey, Rows> {
-    let Ok(trees) = fs::read_dir(cluster.path(&format!("{at}/database/trees"))) else {
-        return read_fjall(cluster, at);
-    };
+    let trees = fs::read_dir(cluster.path(&format!("{at}/database/trees"))).expect("a directory");
     let read_tree = |dir: fs::DirEntry| {
         let key = u64::from_str_radix(&dir.file_name().to_string_lossy(), 16).expect("a key");
         let tree = lsm_tree::Config::new(dir.path(), Default::default(), Default::default()).open();
@@ -117,19 +110,6 @@ pub(crate) fn read_database(cluster: &Cluster, at: usize) -> BTreeMap<ReplicaKey
         )
     };
     trees.flatten().map(read_tree).collect()
-}
-
-fn read_fjall(cluster: &Cluster, at: usize) -> BTreeMap<ReplicaKey, Rows> {
-    let database =
-        fjall::Database::builder(cluster.path(&format!("{at}/database"))).open().expect("a database");
-    let keyspace = database.keyspace("rows", fjall::KeyspaceCreateOptions::default).expect("a keyspace");
-    let mut replicas = BTreeMap::<_, Rows>::new();
-    for row in keyspace.iter() {
-        let (key, value) = row.into_inner().expect("a row");
-        let (replica, name) = key.split_first_chunk().expect("the key of a replica");
-        replicas.entry(ReplicaKey(*replica)).or_default().insert(name.to_vec(), value.to_vec());
-    }
-    replicas
 }
 
 /// A backup has a header, a label and a checksum, and then a header, a head, the state and a checksum.
@@ -175,11 +155,11 @@ impl Kept {
         assert_eq!(Self::read(cluster, self.at, self.directory.clone()).rows, self.rows);
     }
 
-    /// Checks that the rows are those of all counters, with this value.
+    /// Checks that the rows are those of so many counters, with this value.
     #[track_caller]
-    pub(crate) fn check_counters(&self, value: u64) {
+    pub(crate) fn check_counters(&self, count: usize, value: u64) {
         let expected = [&[1], value.to_string().as_bytes(), &[0]].concat();
         let counters = self.rows.iter().filter(|(name, _)| !name.is_empty());
-        assert_eq!(Vec::from_iter(counters.map(|(_, row)| row)), [&expected; COUNTERS]);
+        assert_eq!(Vec::from_iter(counters.map(|(_, row)| row)), vec![&expected; count]);
     }
 }

@@ -4,7 +4,6 @@ mod calls;
 mod layouts;
 mod moves;
 mod recovery;
-mod released;
 mod repair;
 mod restores;
 

@@ -1,0 +1,49 @@
+//! Real builds of raftring 0.9.0, which has redb 2.6 and postcard 1, beside today's: `tests/run.sh upgrades`.
+
+use raftring_testkit::release::program;
+
+use crate::cluster::{Cluster, Load, Version};
+use crate::upgrade::{compact, start};
+
+#[test]
+#[ignore = "long"]
+fn a_rolling_upgrade_with_openraft_0_10_loses_no_write() {
+    upgrade("examples/three_processes", Version::V010);
+}
+
+#[test]
+#[ignore = "long"]
+fn a_rolling_upgrade_with_openraft_0_9_loses_no_write() {
+    upgrade("examples/member_09", Version::V09);
+}
+
+fn upgrade(name: &'static str, new: Version) {
+    if program(name).is_none() {
+        return;
+    }
+    let old = Version::Released(name);
+    let mut cluster = Cluster::new(old);
+    let writes = cluster.under_load(Load::light(), |cluster, load| {
+        let leader = cluster.leader();
+        let (first, second) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+
+        // The first member gets a snapshot from 0.9.0.
+        cluster.kill(first);
+        let end = compact(cluster, load);
+        start(cluster, load, first, new);
+        assert!(cluster.client.status(first, "snapshot") >= Some(end));
+
+        // The second has its snapshot and its log only in the file of 0.9.0.
+        cluster.kill(second);
+        start(cluster, load, second, new);
+
+        // The former leader gets a snapshot from today's members before its own upgrade.
+        cluster.kill(leader);
+        let end = compact(cluster, load);
+        start(cluster, load, leader, old);
+        assert!(cluster.client.status(leader, "snapshot") >= Some(end));
+        cluster.kill(leader);
+        start(cluster, load, leader, new);
+    });
+    println!("{} writes, longest pause {:?}", writes.keys.len(), writes.longest_pause);
+}
