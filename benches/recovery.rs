@@ -55,13 +55,13 @@ fn start_raftring(start: Instant) -> Outcome<Receiver<Arrival>> {
         loop {
             let _ = sender.try_send(2, Priority::Urgent, stamp(start).to_vec());
             let next = Instant::now() + INTERVAL;
-            while inputs_of_sender.receive(next).is_some() {}
+            while inputs_of_sender.recv_deadline(next).is_ok() {}
         }
     });
     let (arrivals, arrived) = mpsc::channel();
     thread::spawn(move || {
-        loop {
-            if let Some(Input::Message { bytes, .. }) = inputs_of_receiver.receive(None) {
+        while let Some(input) = inputs_of_receiver.recv() {
+            if let Input::Message { bytes, .. } = input {
                 report(bytes[..].try_into().expect("a stamp"), start, &arrivals);
             }
         }

@@ -94,6 +94,7 @@ fn lead(peers: &Peers, inputs: &mut Inputs, load: &Load<'_>, method: Method) -> 
     let mut sent = 0;
     let mut acked = [0; FOLLOWERS.len()];
     let began = Instant::now();
+    let mut deadline = began + TIMEOUT;
     loop {
         let is_over = |sent| load.time.map_or(sent == load.entries.len(), |time| began.elapsed() >= time);
         while sent < acked[0].min(acked[1]) + load.in_flight && !is_over(sent) {
@@ -113,13 +114,14 @@ fn lead(peers: &Peers, inputs: &mut Inputs, load: &Load<'_>, method: Method) -> 
         if is_over(sent) && acked.contains(&sent) {
             return Ok((sent, sent as f64 / began.elapsed().as_secs_f64()));
         }
-        match inputs.receive(Instant::now() + TIMEOUT) {
-            Some(Input::Message { from, bytes, .. }) => {
+        match inputs.recv_deadline(deadline) {
+            Ok(Input::Message { from, bytes, .. }) => {
                 ensure!(bytes.is_empty(), "a follower has got a wrong entry");
                 acked[usize::from(from.0 == FOLLOWERS[1])] += 1;
+                deadline = Instant::now() + TIMEOUT;
             }
-            None | Some(Input::Loss { .. } | Input::Stopped) => bail!("a follower does not respond"),
-            Some(_) => {}
+            Err(_) | Ok(Input::Loss { .. }) => bail!("a follower does not respond"),
+            Ok(_) => {}
         }
     }
 }
@@ -129,18 +131,12 @@ fn follow(peers: &Peers, mut inputs: Inputs, entries: &[Bytes], method: Method) 
     let mut context = DCtx::create();
     let mut expanded = Vec::with_capacity(1 << 20);
     let mut expected = entries.iter().cycle();
-    loop {
-        match inputs.receive(None) {
-            Some(Input::Message { from, bytes, .. }) => {
-                let is_expanded =
-                    method == Method::EachEntry && context.decompress(&mut expanded, &bytes).is_ok();
-                let entry = if is_expanded { &expanded[..] } else { &bytes[..] };
-                let is_right = expected.next().is_some_and(|expected| expected == entry);
-                // The leader may have stopped.
-                let _ = peers.try_send(from, Priority::Bulk, if is_right { "" } else { "wrong" });
-            }
-            Some(Input::Stopped) => return,
-            _ => {}
-        }
+    while let Some(input) = inputs.recv() {
+        let Input::Message { from, bytes, .. } = input else { continue };
+        let is_expanded = method == Method::EachEntry && context.decompress(&mut expanded, &bytes).is_ok();
+        let entry = if is_expanded { &expanded[..] } else { &bytes[..] };
+        let is_right = expected.next().is_some_and(|expected| expected == entry);
+        // The leader may have stopped.
+        let _ = peers.try_send(from, Priority::Bulk, if is_right { "" } else { "wrong" });
     }
 }

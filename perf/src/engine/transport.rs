@@ -33,7 +33,7 @@ fn link(transport: &Transport, peers: &[Peer<SocketAddr>], causes: &Causes) -> R
     for peer in peers {
         transport.add_peer(peer.id, [format!("http://{}", peer.at)])?;
         causes.wait_until("the members connect", WAIT_MAX, || {
-            StreamKind::ALL.into_iter().all(|kind| transport.has_link(peer.id, kind))
+            StreamKind::ALL.into_iter().all(|kind| transport.is_linked(peer.id, kind))
         })?;
     }
     Ok(())

@@ -23,8 +23,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use hdrhistogram::Histogram;
+use raftring::errors::SinkError;
 use raftring::raftpb::{Entry, Message, MessageType, Snapshot, SnapshotMetadata};
-use raftring::snapshot::{FileSource, SinkError, SnapshotFolder, SnapshotSink};
+use raftring::snapshots::{FileSource, SnapshotFolder, SnapshotSink};
 use raftring::{
     Config, Cores, CoresConfig, Listen, MemberId, Origin, Placement, Raft, SnapshotStatus, Tls, Transport,
     Via,
