@@ -6,10 +6,10 @@ It builds the example, and needs redis-benchmark. Without redis-server, or witho
 
 import argparse
 import csv
+import json
 import os
 import re
 import shutil
-import statistics
 import subprocess
 import tempfile
 import time
@@ -33,8 +33,8 @@ LOAD_SECONDS_MAX = 1_200
 START_SECONDS_MAX = 300
 # Shards elect and spread their leaders during the first load.
 WARMUP_SECONDS = 12
-# The rule for a ranking is that of perf/README.md.
-ROUNDS_MIN = 5
+CPU = "CPU us for each"
+DISK = "bytes to one disk"
 
 Process = subprocess.Popen[bytes]
 
@@ -62,6 +62,9 @@ class Result:
     p50_micros: float | None = None
     # What one server sends to the disk for one call.
     disk_bytes: float | None = None
+
+    def figures(self) -> dict[str, float | None]:
+        return {"calls/s": self.rate, "p50, us": self.p50_micros, CPU: self.cpu_micros, DISK: self.disk_bytes}
 
 
 Round = dict[Load, Result]
@@ -203,38 +206,34 @@ def print_footprint(program: Path, directory: Path) -> None:
     print(f"{database} MiB in the database, {rest} MiB in the member's own files")
 
 
-def spread(values: list[float]) -> str:
-    if not values:
-        return "-"
-    return f"{statistics.median(values):,.0f} ({min(values):,.0f}-{max(values):,.0f})"
+def measurements(load: Load, rounds: dict[str, list[Round]]) -> dict[str, object]:
+    """Returns the runs of a load in the format of perf/src/results/measurements.rs."""
+    values = [
+        {"system": system, "round": number, "figure": figure, "value": value}
+        for system, runs in rounds.items()
+        for number, run in enumerate(runs, 1)
+        if load in run
+        for figure, value in run[load].figures().items()
+        if value is not None
+    ]
+    return {
+        "title": f"{load.command.upper()}, {load.clients * load.pipeline} in flight",
+        "pairs": [(own, other) for own in rounds if own.startswith("example") for other in rounds if other != own],
+        "unranked": [CPU, DISK],
+        "values": values,
+    }
 
 
-def ratio(own: list[float], other: list[float]) -> str:
-    """Divides the figures within each round. The ratio is unclear unless the same system wins every round."""
-    ratios = [dividend / divisor for dividend, divisor in zip(own, other, strict=True)]
-    is_ranked = len(ratios) >= ROUNDS_MIN and (min(ratios) > 1 or max(ratios) < 1)
-    return f"{statistics.median(ratios):.2f} x [{min(ratios):.2f}..{max(ratios):.2f}]{'' if is_ranked else ' unclear'}"
-
-
-def print_table(load: Load, rounds: dict[str, list[Round]], own_names: list[str]) -> None:
-    """The ratios are those of the rates, and with one client those of the p50."""
-    results = {name: [each[load] for each in own] for name, own in rounds.items() if load in own[0]}
-    rates = {name: [result.rate for result in own] for name, own in results.items()}
-    p50s = {name: [result.p50_micros for result in own if result.p50_micros] for name, own in results.items()}
-    compared = p50s if load.clients == 1 else rates
-    title = f"{load.command.upper()}, {load.clients * load.pipeline} in flight"
-    heads = "".join(f"{name + ' / this':>32}" for name in own_names)
-    print(f"\n{title:22}{'calls/s':>28}{'p50, us':>28}{'CPU us for each':>22}{'bytes to one disk':>26}{heads}")
-    for name, own in results.items():
-        cpu = spread([result.cpu_micros for result in own])
-        disk = spread([result.disk_bytes for result in own if result.disk_bytes is not None])
-        leads = "".join(f"{'' if name == other else ratio(compared[other], compared[name]):>32}" for other in own_names)
-        print(f"{name:22}{spread(rates[name]):>28}{spread(p50s[name]):>28}{cpu:>22}{disk:>26}{leads}".rstrip())
+def print_tables(rounds: dict[str, list[Round]]) -> None:
+    file = TARGET / "redis.json"
+    file.write_text(json.dumps([measurements(load, rounds) for load in LOADS]))
+    print("\nThe example uses mimalloc. The other servers use the allocators that they were built with.", flush=True)
+    subprocess.run([ROOT / "perf/run.sh", "print", file], check=True)
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--rounds", type=int, default=ROUNDS_MIN)
+    parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--seconds", type=float, default=15, help="the time of each measurement of SET")
     parser.add_argument("--shards", type=int, nargs="+", default=[16])
     parser.add_argument("--fill", type=int, default=200, metavar="MB", help="the values that a cluster gets before its first round")
@@ -264,9 +263,7 @@ def main() -> None:
                 rounds[name].append(system(directory))
                 print(name, *rounds[name][-1].values(), sep="\n    ", flush=True)
             order.rotate(-1)
-        print("\nThe example uses mimalloc. The other servers use the allocators that they were built with.")
-        for load in LOADS:
-            print_table(load, rounds, [name for name in systems if name.startswith("example")])
+        print_tables(rounds)
         if options.footprint:
             print_footprint(program, Path(parent))
 

@@ -12,6 +12,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use clap::Parser;
+use raftring_perf::results::measurements::Measurements;
 
 use self::cluster::{Load, Method};
 use self::path::Path;
@@ -64,25 +65,20 @@ fn noise(entry_bytes: usize) -> Vec<Bytes> {
     all.chunks(entry_bytes).map(|entry| all.slice_ref(entry)).collect()
 }
 
-fn median(mut values: Vec<f64>) -> f64 {
-    values.sort_by(f64::total_cmp);
-    values[values.len() / 2]
-}
-
-/// Prints a row for each method. The first method is the base of the ratios.
+/// Prints the figures of each method. The first method is the base of the ratios.
 fn compare(title: &str, load: &Load<'_>, methods: &[Method], rounds: u8) -> Result<()> {
-    let round = |_| methods.iter().map(|method| cluster::run(load, *method)).collect::<Result<Vec<_>>>();
-    let rounds = (0..rounds).map(round).collect::<Result<Vec<_>>>()?;
-    println!("{title}\n  {:<12} {:>10} {:>8} {:>16}", "compression", "writes/s", "ratio", "wire bytes/write");
-    for (at, method) in methods.iter().enumerate() {
-        let rate = median(rounds.iter().map(|round| round[at].writes_per_second).collect());
-        let ratio = median(
-            rounds.iter().map(|round| round[at].writes_per_second / round[0].writes_per_second).collect(),
-        );
-        let bytes =
-            rounds[0][at].wire_bytes_per_write.map_or_else(String::new, |bytes| format!("{bytes:.0}"));
-        println!("  {:<12} {rate:>10.0} {ratio:>8.2} {bytes:>16}", method.name());
+    let mut measurements =
+        Measurements::new(title, methods.iter().map(|method| (method.name(), methods[0].name())));
+    for round in 1..=usize::from(rounds) {
+        for method in methods {
+            let outcome = cluster::run(load, *method)?;
+            measurements.add(method.name(), round, "writes/s", outcome.writes_per_second);
+            if let Some(bytes) = outcome.wire_bytes_per_write {
+                measurements.add(method.name(), round, "wire bytes/write", bytes);
+            }
+        }
     }
+    println!("\n{measurements}");
     Ok(())
 }
 

@@ -1,11 +1,13 @@
 //! The command line.
 
 use std::env;
+use std::ffi::OsString;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use clap::builder::PossibleValuesParser;
 use clap::{Args, Parser, Subcommand};
 use raftring::{CoresConfig, Driver, Spin};
 
@@ -17,23 +19,55 @@ use crate::measure::floor::link::Wait;
 use crate::measure::plan::{Host, Mode, PROPOSALS_PER_CALL, Pace, Plan, RATE_MAX, Receive, Sending, WINDOW};
 use crate::quantity::{count, duration, mebibytes, rate, size, size_in_memory};
 use crate::results::export::Files;
-use crate::results::report::OWN_NAME;
+use crate::rivals::{self, GRPC, PLAIN_TCP, TUNED_TCP};
+use crate::servers::ServersArgs;
+use crate::tables::TablesArgs;
 
 pub(crate) const DEFAULT_DURATION: &str = "4s";
 pub(crate) const DEFAULT_WARMUP: &str = "1s";
 
 /// Load generator and latency histograms for raftring, with baselines and other transports to compare.
+///
+/// Without a command it runs the overview. `perf/run.sh` builds what a command needs. Files go to perf/results of the checkout,
+/// unless a flag names another place.
 #[derive(Debug, Parser)]
 #[command(name = "raftring-perf", version)]
 pub struct Cli {
+    /// Build with link-time optimisation. This flag comes first.
+    #[arg(long)]
+    pub lto: bool,
     /// What to do.
     #[command(subcommand)]
     pub command: Command,
 }
 
+impl Cli {
+    /// Parses the arguments after the program's name. Flags without a command are those of the overview.
+    ///
+    /// # Errors
+    /// If they are invalid, or ask for help.
+    pub fn read(arguments: impl IntoIterator<Item = impl Into<OsString>>) -> Result<Self, clap::Error> {
+        let mut arguments = Vec::from_iter(arguments.into_iter().map(Into::<OsString>::into));
+        let at = usize::from(arguments.first().is_some_and(|first| first == "--lto"));
+        let lacks_command = arguments.get(at).is_none_or(|first| {
+            let first = first.to_string_lossy();
+            first.starts_with('-') && !["-h", "--help", "-V", "--version"].contains(&&*first)
+        });
+        if lacks_command {
+            arguments.insert(at, "overview".into());
+        }
+        Self::try_parse_from(["raftring-perf".into()].into_iter().chain(arguments))
+    }
+}
+
 /// What to do.
 #[derive(Debug, Subcommand)]
 pub enum Command {
+    /// Runs several programs in interleaved rounds.
+    #[command(flatten)]
+    Comparison(Comparison),
+    /// Measures the tables of docs/internals/benchmarks.md, and prints them as Markdown. All take 25 minutes after the builds.
+    Tables(TablesArgs),
     /// Sends messages from a leader to its followers, limited by a window or at a fixed rate.
     Push(PushArgs),
     /// Measures round trips with one message in flight to each follower.
@@ -59,24 +93,46 @@ pub enum Command {
     /// With --rate it measures only that schedule: a thread sleeps until a burst is due and writes it, and a
     /// reader blocks until it arrives. This is the baseline of `push --host thread --spin 0`.
     Floor(FloorArgs),
-    /// Measures how one unresponsive follower affects the others: the same load with and without it.
-    BlackHole(BlackHoleArgs),
     /// Sends a snapshot from one transport to another and measures heartbeats meanwhile.
     Snapshot(SnapshotArgs),
-    /// Runs raftring, other transports and the baseline in interleaved rounds; prints medians, spreads and ratios.
-    Compare(CompareArgs),
     /// Writes saved results as one HTML file with plots and tables.
     Report(ReportArgs),
     /// Compares two saved results and prints what differs beyond the noise.
     Diff(DiffArgs),
-    /// The same as `compare --suite goals`.
-    Goals(TurnsArgs),
-    /// The same as `compare --suite tls`.
-    Tls(TurnsArgs),
+    /// Prints the measurements that a benchmark of engines or servers has saved, as tables.
+    Print {
+        /// Its JSON file.
+        file: PathBuf,
+    },
+    /// Compares client writes on three raft servers with those on three etcd members.
+    Servers(ServersArgs),
     /// Measures durable writes and linearizable reads of raftring-member beside dragonboat and hashicorp/raft.
     Member(Forwarded),
     /// Measures raftring-member with spread shards. Without a scenario it runs all but soak.
     Spread(Forwarded),
+}
+
+/// The commands that compare programs.
+#[derive(Debug, Subcommand)]
+pub enum Comparison {
+    /// Prints quorum latencies and the highest rates on one screen, beside plain and tuned TCP. It takes two to three minutes.
+    Overview(CompareArgs),
+    /// Measures and plots the quorum latency and the highest rate with 3 to 511 followers, beside TCP and gRPC.
+    Sweep(CompareArgs),
+    /// Measures the highest rate with 1, 2, 4 and more cores for the leader.
+    #[command(mut_arg("cores", |cores| cores.default_value("all")))]
+    Cores(CompareArgs),
+    /// Measures messages and round trips without TLS and with it, beside plain TCP with tokio-rustls.
+    Tls(CompareArgs),
+    /// Runs one load with raftring and with each --rival, and prints medians, ranges and ratios.
+    Compare {
+        /// The programs and the rounds.
+        #[command(flatten)]
+        args: CompareArgs,
+        /// The load, as in `-- push --entry-size 4096`.
+        #[arg(last = true, required = true, conflicts_with = "followers")]
+        load: Vec<String>,
+    },
 }
 
 /// The arguments of `raftring-member-perf`, which has the benchmarks of the member.
@@ -84,7 +140,7 @@ pub enum Command {
 #[command(disable_help_flag = true)]
 pub struct Forwarded {
     #[arg(allow_hyphen_values = true, trailing_var_arg = true)]
-    arguments: Vec<std::ffi::OsString>,
+    arguments: Vec<OsString>,
 }
 
 /// The flags of every load. The programs of other transports take the same flags.
@@ -151,6 +207,9 @@ pub struct FollowArgs {
     /// The I/O driver; auto is io_uring if it is available, otherwise epoll.
     #[arg(long, value_enum, ignore_case = true, default_value = "auto")]
     pub driver: DriverName,
+    /// Build only this transport, instead of all that a leader can ask for. Can be repeated.
+    #[arg(long = "rival", value_name = "NAME", value_parser = PossibleValuesParser::new(rivals::with_remote_followers()))]
+    pub rivals: Vec<String>,
 }
 
 /// The flags of stop.
@@ -280,35 +339,13 @@ pub struct SnapshotArgs {
     pub tls: bool,
 }
 
-/// The flags of black-hole.
-#[derive(Args, Clone, Debug)]
-pub struct BlackHoleArgs {
-    /// Number of rounds; each runs with and without the unresponsive follower.
-    #[arg(long, default_value_t = 5, value_parser = count)]
-    pub rounds: usize,
-    /// Number of healthy followers.
-    #[arg(long, default_value_t = 7, value_parser = count)]
-    pub followers: usize,
-    /// Bytes of data in one entry.
-    #[arg(long, default_value_t = 4096, value_name = "BYTES", value_parser = size_in_memory)]
-    pub entry_size: usize,
-    /// Messages per second offered to each follower.
-    #[arg(long, default_value_t = 5_000, value_name = "R", value_parser = rate)]
-    pub rate: u64,
-    /// Duration of each measurement, longer than a writer waits for a stalled connection (5 s).
-    #[arg(long, default_value = "7s", value_parser = duration)]
-    pub duration: Duration,
-    /// The CPUs to run on; the leader gets the first.
-    #[command(flatten)]
-    pub cores: Cpus,
-}
-
 /// The flags of all commands that compare programs in interleaved rounds.
 #[derive(Args, Clone, Debug)]
-pub struct TurnsArgs {
-    /// The program of another transport to compare with; it takes the same flags and prints the same line. Can be repeated.
-    #[arg(long = "rival", value_name = "PATH")]
-    pub rivals: Vec<PathBuf>,
+pub struct CompareArgs {
+    /// Another transport to compare with, instead of the usual ones: the name of a program in perf/rivals, or the path of one
+    /// that takes the same flags and prints the same line. Can be repeated.
+    #[arg(long = "rival", value_name = "NAME")]
+    pub rivals: Vec<String>,
     /// Number of rounds; all programs run once in each.
     #[arg(long, default_value_t = 5, value_parser = count)]
     pub rounds: usize,
@@ -318,22 +355,11 @@ pub struct TurnsArgs {
     /// The directory for the JSON, .hgrm and .hlog files.
     #[arg(long, value_name = "DIR", default_value_os_t = results())]
     pub results: PathBuf,
-}
-
-/// The flags of compare.
-#[derive(Args, Clone, Debug)]
-pub struct CompareArgs {
-    /// The programs, cores and rounds.
-    #[command(flatten)]
-    pub turns: TurnsArgs,
-    /// The set of loads.
-    #[arg(long, value_enum, ignore_case = true, default_value = "standard", conflicts_with = "load")]
-    pub suite: Suite,
-    /// The numbers of followers of the suites sweep, followers and cores, as in 3,15,255. With addresses, such as
-    /// node-2:7000-7127, every suite uses the followers of `raftring-perf follow` there.
-    #[arg(long, value_parser = Followers::parse, conflicts_with = "load")]
+    /// The numbers of followers of sweep and cores, as in 3,15,255. With addresses, such as node-2:7000-7127, every suite
+    /// uses the followers of `raftring-perf follow` there.
+    #[arg(long, value_parser = Followers::parse)]
     pub followers: Option<Followers>,
-    /// The I/O driver of raftring and of tcp-monoio, in every load.
+    /// The I/O driver of raftring, in every load.
     #[arg(long, value_enum, ignore_case = true, default_value = "auto")]
     pub driver: DriverName,
     /// Write plots and tables to this file as HTML; `-` is standard output.
@@ -346,36 +372,21 @@ pub struct CompareArgs {
     /// measures more numbers of followers, small servers, single messages and bulk replication.
     #[arg(long)]
     pub details: bool,
-    /// A single load instead of a suite, after `--`: `-- push --entry-size 4096`.
-    #[arg(last = true)]
-    pub load: Vec<String>,
 }
 
-/// The set of loads of a comparison.
-#[derive(Clone, Copy, Debug, Eq, PartialEq, clap::ValueEnum)]
-pub enum Suite {
-    /// Quorum latencies and highest rates on one screen, in about two minutes.
+/// The loads of a [`Comparison`].
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Suite<'a> {
+    /// Those of [`Comparison::Overview`].
     Overview,
-    /// The most important loads, briefly.
-    Quick,
-    /// The loads of `quick`, long enough for stable figures.
-    Standard,
-    /// Additional rates, sizes, application threads and many followers.
-    Full,
-    /// One load with 1 to 127 followers.
-    Followers,
-    /// Message rates and round trips, with few and many followers.
-    Figures,
-    /// Quorum latency: 3 and 15 followers at 2,000 and 20,000 proposals/s, also with `--spin never`.
-    Quorum,
-    /// Quorum latency and the highest sustained rate with 3 to 511 followers, plotted as `sweep.svg`.
+    /// Those of [`Comparison::Sweep`].
     Sweep,
-    /// The highest sustained rate with 1, 2, 4 and more cores for the leader, and its speed-up.
+    /// Those of [`Comparison::Cores`].
     Cores,
-    /// The performance goals, relative to etcd's rafthttp and to plain sockets.
-    Goals,
-    /// TLS beside plain TCP, and beside other transports over TLS.
+    /// Those of [`Comparison::Tls`].
     Tls,
+    /// One subcommand with its flags.
+    Load(&'a [String]),
 }
 
 /// The flags of report.
@@ -472,7 +483,6 @@ impl LoadArgs {
             cores: self.cores.to_vec(),
             proposals_per_call: PROPOSALS_PER_CALL,
             leader_cores: 1,
-            black_hole: false,
             send: Sending::Lent,
             receive: Receive::Lent,
         };
@@ -547,51 +557,30 @@ impl PaceArgs {
     }
 }
 
-impl BlackHoleArgs {
-    /// The checked plan of these flags, without the unresponsive follower.
-    pub fn plan(&self) -> Result<Plan> {
-        ensure!(self.rounds > 0, "--rounds 0 compares nothing: give at least 1");
-        let plan = Plan {
-            mode: Mode::Push,
-            host: Host::Thread,
-            tls: false,
-            driver: Driver::Auto,
-            followers: self.followers,
-            remote: Vec::new(),
-            entry_size: self.entry_size,
-            entries_per_message: 1,
-            window: 1,
-            proposal_window: None,
-            pace: Some(Pace { rate: self.rate, burst: 1 }),
-            duration: self.duration,
-            warmup: Duration::from_secs(1),
-            spin: CoresConfig::default().spin,
-            cores: self.cores.to_vec(),
-            proposals_per_call: PROPOSALS_PER_CALL,
-            leader_cores: 1,
-            black_hole: false,
-            send: Sending::Lent,
-            receive: Receive::Lent,
-        };
-        plan.check()?;
-        affinity::check(&plan.cores)?;
-        Ok(plan)
+impl Comparison {
+    /// Its loads and its flags.
+    #[must_use]
+    pub fn parts(&self) -> (Suite<'_>, &CompareArgs) {
+        match self {
+            Self::Overview(args) => (Suite::Overview, args),
+            Self::Sweep(args) => (Suite::Sweep, args),
+            Self::Cores(args) => (Suite::Cores, args),
+            Self::Tls(args) => (Suite::Tls, args),
+            Self::Compare { args, load } => (Suite::Load(load), args),
+        }
     }
 }
 
-impl TurnsArgs {
-    /// The comparison of these programs in a suite.
+impl CompareArgs {
+    /// The names or paths of `--rival`, or else the usual rivals of the suite.
     #[must_use]
-    pub fn of_suite(self, suite: Suite) -> CompareArgs {
-        CompareArgs {
-            turns: self,
-            suite,
-            followers: None,
-            driver: DriverName::Auto,
-            report: None,
-            files: Files { json: None, csv: None, prometheus: None },
-            details: false,
-            load: Vec::new(),
+    pub fn rivals_of(&self, suite: Suite<'_>) -> Vec<&str> {
+        match suite {
+            _ if !self.rivals.is_empty() => self.rivals.iter().map(String::as_str).collect(),
+            Suite::Overview => vec![PLAIN_TCP, TUNED_TCP],
+            Suite::Sweep => vec![PLAIN_TCP, TUNED_TCP, GRPC],
+            Suite::Tls => vec![PLAIN_TCP],
+            Suite::Cores | Suite::Load(_) => Vec::new(),
         }
     }
 
@@ -600,28 +589,10 @@ impl TurnsArgs {
     pub fn folder(&self, round: usize) -> PathBuf {
         self.results.join(format!("round-{}", round + 1))
     }
-
-    /// Returns an error if the comparison is impossible.
-    pub fn check(&self) -> Result<()> {
-        ensure!(self.rounds > 0, "--rounds 0 compares nothing: give at least 1");
-        affinity::check(&self.cores)?;
-        for (at, rival) in self.rivals.iter().enumerate() {
-            ensure!(
-                rival.is_file(),
-                "there is no program at {}: build it, or leave --rival out",
-                rival.display()
-            );
-            // Tables and files identify the programs by name.
-            let earlier = self.rivals[..at].iter().filter_map(|other| other.file_name());
-            let is_taken = earlier.chain([OWN_NAME.as_ref()]).any(|name| rival.ends_with(name));
-            ensure!(!is_taken, "another program has the same name as {}: rename the file", rival.display());
-        }
-        Ok(())
-    }
 }
 
 /// The directory for results: that of the checkout, which `perf/run.sh` names, as it may be called from any folder.
-fn results() -> PathBuf {
+pub(crate) fn results() -> PathBuf {
     env::var_os("RAFTRING_PERF_RESULTS").unwrap_or_else(|| "perf/results".into()).into()
 }
 
@@ -678,6 +649,27 @@ mod tests {
     #[test]
     fn the_flags_are_consistent() {
         Cli::command().debug_assert();
+    }
+
+    #[test]
+    fn flags_without_a_command_are_those_of_the_overview() {
+        for (line, rivals) in [("", 2), ("--details", 2), ("--lto", 2), ("--lto --rival tonic", 1)] {
+            let cli = Cli::read(line.split_whitespace()).expect("well formed");
+            let Command::Comparison(Comparison::Overview(args)) = &cli.command else { panic!("{cli:?}") };
+            assert_eq!((cli.lto, args.rivals_of(Suite::Overview).len()), (line.contains("--lto"), rivals));
+        }
+        assert!(Cli::read(["--help"]).expect_err("it is help").to_string().contains("sweep"));
+    }
+
+    #[test]
+    fn only_the_suite_cores_takes_all_cpus() {
+        let cli = Cli::command();
+        let default = |name| {
+            let mut flags = cli.find_subcommand(name).expect("it exists").get_arguments();
+            flags.find(|flag| flag.get_id() == "cores").expect("it has the flag").get_default_values()[0]
+                .clone()
+        };
+        assert_eq!([default("cores"), default("sweep")], ["all", affinity::default_cores()]);
     }
 
     #[test]
@@ -743,7 +735,8 @@ mod tests {
         assert!(parse("raftring-perf floor --burst 4").is_err());
         assert!(parse("raftring-perf rtt --rate 5").is_err());
         assert!(parse("raftring-perf rtt --interval 0").is_err());
-        let Ok(Cli { command: Command::Push(push) }) = parse("raftring-perf push --followers 0 --cores 0")
+        let Ok(Cli { command: Command::Push(push), .. }) =
+            parse("raftring-perf push --followers 0 --cores 0")
         else {
             panic!("well formed")
         };

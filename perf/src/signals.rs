@@ -1,11 +1,13 @@
 //! Lets signals end the program in a container, and lets a command clean up before it exits.
 
+use std::process::{Command, ExitStatus};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 use std::{process, thread};
 
 use anyhow::{Context, Result, ensure};
+use rustix::process::{Pid, Signal, kill_process};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::flag::{register_conditional_shutdown, register_usize};
 use signal_hook::low_level::emulate_default_handler;
@@ -76,4 +78,20 @@ pub fn sleep(time: Duration) -> Result<()> {
         thread::sleep(left.min(CHECK_INTERVAL));
     }
     Ok(())
+}
+
+/// Runs a child process to its end. After a deferred signal it asks the child to stop, waits for that, and fails.
+pub fn run_child(command: &mut Command) -> Result<ExitStatus> {
+    let mut child =
+        command.spawn().with_context(|| format!("cannot start {}", command.get_program().display()))?;
+    loop {
+        if let Some(status) = child.try_wait()? {
+            return check().map(|()| status);
+        }
+        if let Err(interrupted) = sleep(CHECK_INTERVAL) {
+            kill_process(Pid::from_child(&child), Signal::TERM)?;
+            child.wait()?;
+            return Err(interrupted);
+        }
+    }
 }

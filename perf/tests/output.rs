@@ -199,7 +199,7 @@ fn saved_results_have_their_rounds_and_say_that_a_run_failed() {
 #[test]
 fn an_overview_names_each_cause_of_failed_runs_once_and_what_it_skips() {
     let directory = file("overview");
-    let line = "ulimit -n 24 && exec \"$0\" compare --suite overview --details --rounds 1 --rival /bin/false --results \"$1\"";
+    let line = "ulimit -n 24 && exec \"$0\" --details --rounds 1 --rival /bin/false --results \"$1\"";
     let output = Command::new("sh").args(["-c", line, PROGRAM]).arg(&directory).output().expect("it starts");
     let (printed, errors) = (String::from_utf8_lossy(&output.stdout), errors(&output));
     assert!(printed.contains("Skipped `rtt --followers 128`: raise ulimit -Hn"), "{printed}");

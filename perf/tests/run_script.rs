@@ -1,112 +1,74 @@
-//! The command lines that `run.sh` makes.
+//! What `run.sh` builds and starts. Scripts stand for cargo, for Go, and for the build with link-time optimisation.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
-use clap::Parser;
-use raftring_perf::cli::{self, Cli, CompareArgs, Suite};
+use raftring_perf::saved;
 
-const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/run.sh");
-
-/// Makes a folder with tools that do nothing, and with a program that does this.
-fn make_target(name: &str, program: &str) -> PathBuf {
-    let target = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
-    ["cargo", "go"].iter().for_each(|tool| make_program(&target.join(tool), "exit 0"));
-    make_program(&target.join("release/raftring-perf"), program);
-    make_program(&target.join("lto/raftring-perf"), program);
-    make_program(&target.join("debug/raftring-member-perf"), program);
-    target
-}
-
-/// The script, called in `folder` with tools and programs from `target`.
-fn script(folder: &Path, target: &Path) -> Command {
-    let path = format!("{}:{}", target.display(), std::env::var("PATH").expect("it is set"));
-    let mut script = Command::new(SCRIPT);
-    script.current_dir(folder).env("PATH", path).env("CARGO_TARGET_DIR", target);
-    script
-}
-
-/// Runs the script with a program that only prints its arguments, and parses these.
-fn run(target: &Path, line: &str) -> cli::Command {
-    let mut script = script(Path::new("."), target);
-    script.args(line.split_whitespace());
-    let output = script.output().expect("it starts");
-    assert!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&output.stderr));
-    let arguments = String::from_utf8(output.stdout).expect("it is text");
-    let parsed = Cli::try_parse_from(["raftring-perf"].into_iter().chain(arguments.lines()));
-    parsed.unwrap_or_else(|error| panic!("{line}: {error}")).command
-}
+const PERF: &str = env!("CARGO_MANIFEST_DIR");
 
 fn make_program(path: &Path, text: &str) {
-    fs::create_dir_all(path.parent().expect("it is in a folder")).expect("a folder");
+    fs::create_dir_all(path.parent().expect("it is in a directory")).expect("a directory");
     fs::write(path, format!("#!/bin/sh\n{text}\n")).expect("a file");
     fs::set_permissions(path, fs::Permissions::from_mode(0o755)).expect("its own file");
 }
 
-#[test]
-fn flags_of_the_caller_replace_the_defaults() {
-    // The folder of a user may have a space.
-    let target = make_target("run script", "printf '%s\\n' \"$@\"");
-    let compare = |line: &str| match run(&target, line) {
-        cli::Command::Compare(args) => args,
-        other => panic!("{line} is no comparison: {other:?}"),
-    };
-    let what = |args: &CompareArgs| (args.suite, args.turns.rounds, args.turns.rivals.len());
-    assert_eq!(what(&compare("")), (Suite::Overview, 5, 2));
-    assert!(compare("--lto --details").turns.rivals[0].ends_with("lto/tcp-tokio"));
-    assert_eq!(what(&compare("--suite full")), (Suite::Full, 1, 0));
-    assert_eq!(what(&compare("--quick")), (Suite::Quick, 3, 1));
-    assert_eq!(what(&compare("--quick --suite=full --rounds=2 --results x")), (Suite::Full, 2, 1));
-    assert_eq!(what(&compare("--rivals")), (Suite::Standard, 5, 4));
-    assert_eq!(what(&compare("--rivals --suite full --rounds 3")), (Suite::Full, 3, 4));
-    assert_eq!(what(&compare("quorum")), (Suite::Quorum, 5, 2));
-    assert_eq!(what(&compare("sweep")), (Suite::Sweep, 5, 3));
-    assert_eq!(what(&compare("cores")), (Suite::Cores, 5, 0));
-    assert_eq!(what(&compare("--tls")), (Suite::Tls, 5, 1));
-    assert!(matches!(run(&target, "follow --listen :7000-7127 --rival tcp-tuned"), cli::Command::Follow(_)));
-    for line in
-        ["--rival tonic", "--rivals --rival=tonic", "quorum --rival tonic", "compare --rival tonic -- load"]
-    {
-        assert_eq!(compare(line).turns.rivals, [target.join("release/tonic")], "{line}");
-    }
-    assert_eq!(compare("--rival ./tonic").turns.rivals, [Path::new("./tonic")]);
-    assert_eq!(what(&compare("--rivals --rival mine")), (Suite::Standard, 5, 5));
-    for line in ["--quick -- push --window 4", "--rivals --rounds 1 -- push --window 4"] {
-        assert_eq!(compare(line).load, ["push", "--window", "4"]);
-    }
-    for line in ["--report=page.html", "--report page.html"] {
-        assert_eq!(compare(line).report.as_deref(), Some(Path::new("page.html")));
-    }
-    for line in ["--tls --results x", "goals --rounds 1 --results x", "push --json=x --hgrm y", "floor"] {
-        run(&target, line);
-    }
-    for line in ["spread", "spread idle 3 6", "--lto spread --quick relay", "spread soak 1 --dir x"] {
-        assert!(matches!(run(&target, line), cli::Command::Spread(_)), "{line}");
-    }
+/// Returns all that the script prints in the directory `caller`, whose parent is the target directory.
+fn run(caller: &Path, line: &str) -> String {
+    let path = format!("{}/tools:{}", caller.display(), std::env::var("PATH").expect("it is set"));
+    let mut script = Command::new(format!("{PERF}/run.sh"));
+    script.args(line.split_whitespace()).current_dir(caller).env("PATH", path).env("CARGO_TARGET_DIR", "..");
+    let output = script.output().expect("it starts");
+    let text = String::from_utf8([output.stdout, output.stderr].concat()).expect("it is text");
+    assert!(output.status.success(), "{line}: {text}");
+    text
 }
 
+/// One test, because a script cannot be executed while a child of another thread has it open for writing.
 #[test]
-fn paths_are_relative_to_the_folder_of_the_caller() {
-    let target = make_target("caller", "printf '%s\\n' \"$PWD\" \"$RAFTRING_PERF_RESULTS\" \"$@\"");
-    let folder = target.join("elsewhere");
-    fs::create_dir_all(&folder).expect("a folder");
-    let lines = |arguments: &[&str]| {
-        let output = script(&folder, &target)
-            .env("CARGO_TARGET_DIR", "..")
-            .args(arguments)
-            .output()
-            .expect("it starts");
-        let text = String::from_utf8(output.stdout).expect("it is text");
-        text.lines().map(str::to_owned).collect::<Vec<_>>()
-    };
-    let real = |path: &Path| path.canonicalize().expect("it exists").display().to_string();
-    let results: &str = &format!("{}/results", real(Path::new(env!("CARGO_MANIFEST_DIR"))));
-    let here: &str = &real(&folder);
-    let diff = ["diff", "a b.json", "after.json"];
-    assert_eq!(lines(&diff), [[here, results].as_slice(), &diff].concat());
-    let push = ["push", "--json", "mine.json"];
-    let hgrm = ["--hgrm", results];
-    assert_eq!(lines(&push), [[here, results].as_slice(), &push, &hgrm].concat());
+fn each_command_gets_the_builds_and_the_files_that_it_needs() {
+    // The directory of a user may have a space.
+    let target = Path::new(env!("CARGO_TARGET_TMPDIR")).join("run script");
+    let _ = fs::remove_dir_all(&target);
+    let caller = target.join("caller");
+    make_program(&caller.join("tools/cargo"), "echo cargo \"$@\"");
+    make_program(&caller.join("tools/go"), "exit 1");
+    make_program(&target.join("lto/raftring-perf"), "echo started \"$@\" \"${RAFTRING_PERF_CHECKOUT-}.\"");
+    fs::create_dir(target.join("release")).expect("a directory");
+    fs::copy(env!("CARGO_BIN_EXE_raftring-perf"), target.join("release/raftring-perf")).expect("a copy");
+    for rival in ["tcp-tokio", "tcp-tuned"] {
+        make_program(&target.join("release").join(rival), "exec \"${0%/*}/raftring-perf\" \"$@\"");
+    }
+
+    let rivals = "--rival tcp-tokio --rival tcp-tuned --rival go-rafthttp";
+    let text = run(
+        &caller,
+        &format!("compare {rivals} --rounds 1 --results mine -- push --duration 20ms --warmup 0"),
+    );
+    assert_eq!(text.matches("cargo build").count(), 1, "{text}");
+    assert!(text.contains("go-rafthttp is SKIPPED"), "{text}");
+    let runs = saved::read(&caller.join("mine")).expect("the path is relative to the caller");
+    assert_eq!(Vec::from_iter(runs.iter().map(|run| run.program())), ["raftring", "tcp-tokio", "tcp-tuned"]);
+
+    let results = Path::new(PERF).canonicalize().expect("it exists").join("results").display().to_string();
+    for (line, has_tls, binaries, added) in [
+        ("", false, "tcp-tokio tcp-tuned", String::new()),
+        ("sweep", false, "tcp-tokio tcp-tuned tonic", String::new()),
+        ("compare --rival tonic --rival ./mine -- rtt --tls", true, "tonic", String::new()),
+        ("follow --listen 127.0.0.1:7000", true, "tcp-tokio tcp-tuned tonic", String::new()),
+        ("follow --listen 127.0.0.1:7000 --rival tcp-tuned", true, "tcp-tuned", String::new()),
+        ("push --tls --json mine.json", true, "", format!(" --hgrm {results}")),
+        ("floor --hgrm mine", false, "", format!(" --json {results}/floor.json")),
+    ] {
+        let text = run(&caller, &format!("--lto {line}"));
+        let build =
+            text.lines().find(|line| line.starts_with("cargo build --profile lto")).expect("a second build");
+        let built = Vec::from_iter(build.split(' ').filter_map(|flag| flag.strip_prefix("--bin=")));
+        assert_eq!(built.join(" "), format!("raftring-perf {binaries}").trim_end(), "{line}");
+        assert_eq!(build.contains("--no-default-features"), !has_tls, "{line}");
+        let started = format!("started {line}{added}").trim_end().to_owned() + " .\n";
+        assert!(text.contains(&started), "{line}: {text}");
+    }
 }

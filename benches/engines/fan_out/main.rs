@@ -15,7 +15,7 @@ use std::process::Command;
 use anyhow::{Context as _, Result};
 use clap::Parser;
 use raftring_engines::process::{self, Process};
-use raftring_engines::table::{self, Figures};
+use raftring_engines::rounds::{Figures, Rounds, RoundsArgs};
 use raftring_perf::affinity;
 
 use crate::meter::{FIGURES, Meter};
@@ -56,9 +56,8 @@ struct Arguments {
     /// Proposals in a second
     #[arg(long, default_value_t = 600, value_parser = clap::value_parser!(u32).range(10..=100_000))]
     rate: u32,
-    /// Each round runs each leader for half a second
-    #[arg(long, default_value_t = 7, value_parser = clap::value_parser!(u16).range(1..))]
-    rounds: u16,
+    #[command(flatten)]
+    rounds: RoundsArgs,
     /// Let the kernel process the acks on the leader's CPU. A busy leader needs this, or the followers' CPU is the limit
     #[arg(long)]
     steer_acks: bool,
@@ -88,9 +87,9 @@ fn main() -> Result<()> {
     if let Some(leader) = process::task::<String>()? {
         return lead(&leader, &arguments);
     }
-    let Arguments { followers, rate, rounds, .. } = arguments;
-    table::print_notes(rounds.into());
+    let Arguments { followers, rate, .. } = arguments;
     let title = format!("{followers} followers, {rate} proposals/s");
     let pairs = LEADERS.map(|(name, _)| (name, "Tokio"));
-    table::compare(&title, rounds.into(), &LEADERS, &pairs[1..], |(leader, _)| measure(leader, &arguments))
+    Rounds::begin(arguments.rounds.clone())
+        .compare(&title, &LEADERS, &pairs, |(leader, _)| measure(leader, &arguments))
 }

@@ -12,8 +12,7 @@ use std::{env, fmt, thread};
 use anyhow::{Result, ensure};
 use clap::Parser;
 use raftring_engines::process::{self, Process};
-use raftring_engines::table::{self, Figures};
-use raftring_perf::results::ratio::ROUNDS_MIN;
+use raftring_engines::rounds::{Figures, Rounds, RoundsArgs};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::member::{Request, Status, Task, Writes};
@@ -50,9 +49,8 @@ const NETWORKS: [(&str, Kind); 2] = [("raftring", Kind::Raftring), ("tonic", Kin
 /// Measures thousands of raft-rs groups on raftring and on gRPC
 #[derive(Parser)]
 struct Arguments {
-    /// Each round runs each network for two seconds
-    #[arg(default_value_t = ROUNDS_MIN)]
-    rounds: usize,
+    #[command(flatten)]
+    rounds: RoundsArgs,
     /// Run a few groups briefly, only to check that they work
     #[arg(long)]
     quick: bool,
@@ -63,12 +61,14 @@ fn main() -> Result<()> {
         return member::run(&task);
     }
     let (rounds, cases, duration) = match Arguments::parse() {
-        Arguments { quick: true, .. } => (1, &[QUICK][..], Duration::from_millis(200)),
+        Arguments { rounds, quick: true } => {
+            (RoundsArgs { rounds: 1, ..rounds }, &[QUICK][..], Duration::from_millis(200))
+        }
         Arguments { rounds, .. } => (rounds, &CASES[..], Duration::from_secs(2)),
     };
-    table::print_notes(rounds);
+    let mut rounds = Rounds::begin(rounds);
     for &case in cases {
-        table::compare(&case.to_string(), rounds, &NETWORKS, &[("raftring", "tonic")], |(_, kind)| {
+        rounds.compare(&case.to_string(), &NETWORKS, &[("raftring", "tonic")], |(_, kind)| {
             measure(*kind, case, duration)
         })?;
     }

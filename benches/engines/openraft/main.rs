@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use clap::Parser;
-use raftring_engines::table::{self, Figures};
+use raftring_engines::rounds::{Figures, Rounds, RoundsArgs};
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -43,17 +43,16 @@ struct Arguments {
     /// The duration of a run with one number of clients
     #[arg(default_value_t = 1.0)]
     seconds: f64,
-    /// Each round runs each network
-    #[arg(default_value_t = 6)]
-    rounds: usize,
+    #[command(flatten)]
+    rounds: RoundsArgs,
 }
 
 fn main() -> Result<()> {
     let Arguments { seconds, rounds } = Arguments::parse();
     let time = Duration::try_from_secs_f64(seconds)?;
-    table::print_notes(rounds);
+    let mut rounds = Rounds::begin(rounds);
     for (title, runtimes) in [("a tokio runtime for each member", 3), ("one tokio runtime for all", 1)] {
-        table::compare(title, rounds, &NETWORKS, &PAIRS, |(_, measure)| measure(Plan { runtimes, time }))?;
+        rounds.compare(title, &NETWORKS, &PAIRS, |(_, measure)| measure(Plan { runtimes, time }))?;
     }
     Ok(())
 }

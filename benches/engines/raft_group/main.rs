@@ -14,8 +14,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use clap::Parser;
-use raftring_engines::table::{self, Figures};
-use raftring_perf::results::ratio::ROUNDS_MIN;
+use raftring_engines::rounds::{Figures, Rounds, RoundsArgs};
 use regex_lite::Regex;
 
 use log::Medium;
@@ -33,9 +32,8 @@ struct Arguments {
     /// A regular expression that selects runs by names such as `on_disk::2 followers, 64 clients, tonic`
     #[arg(default_value = "")]
     filter: Regex,
-    /// Each round runs each transport for one second
-    #[arg(long, default_value_t = ROUNDS_MIN)]
-    rounds: usize,
+    #[command(flatten)]
+    rounds: RoundsArgs,
     /// Start each load, only to check that it works
     #[arg(long)]
     quick: bool,
@@ -43,15 +41,14 @@ struct Arguments {
 
 fn main() -> Result<()> {
     let Arguments { filter, rounds, quick } = Arguments::parse();
-    let rounds = if quick { 1 } else { rounds };
+    let mut rounds = Rounds::begin(if quick { RoundsArgs { rounds: 1, ..rounds } } else { rounds });
     let pairs = TRANSPORTS.map(|(name, _)| ("raftring", name));
-    table::print_notes(rounds);
     for (name, medium) in [("in_memory", Medium::Memory), ("on_disk", Medium::Disk)] {
         for (followers, clients) in LOADS {
             let title = format!("{name}::{followers} followers, {clients} clients");
             let mut transports = TRANSPORTS.to_vec();
             transports.retain(|(name, _)| filter.is_match(&format!("{title}, {name}")));
-            table::compare(&title, rounds, &transports, &pairs[1..], |(_, start)| {
+            rounds.compare(&title, &transports, &pairs, |(_, start)| {
                 measure(Group::start(followers, clients, *start, medium)?, quick)
             })?;
         }

@@ -1,5 +1,5 @@
-//! The benchmarks of this package share their rounds, their tables and their child processes.
+//! The benchmarks of this package share their rounds and their child processes.
 
 pub mod latency;
 pub mod process;
-pub mod table;
+pub mod rounds;

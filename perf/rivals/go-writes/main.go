@@ -45,12 +45,18 @@ func run(args []string) error {
 					return fmt.Errorf("%s with %d clients: %w", server.name, clients, err)
 				}
 				result.floor = floor.milliseconds()
+				result.round = round + 1
 				fmt.Println(result)
 				results = append(results, result)
 			}
 		}
 	}
-	printTable(plan, results)
+	fmt.Println("The Rust servers use the allocator of the C library.")
+	if plan.json != "" {
+		if err := save(plan, results); err != nil {
+			return err
+		}
+	}
 	return failures(results)
 }
 

@@ -33,6 +33,7 @@ type plan struct {
 	leaderOnly       bool
 	reads            bool
 	slowSync         string
+	json             string
 }
 
 func parsePlan(args []string) (*plan, error) {
@@ -49,6 +50,7 @@ func parsePlan(args []string) (*plan, error) {
 	flags.BoolVar(&p.leaderOnly, "leader-only", false, "all clients ask the leader, not each member in turn")
 	flags.BoolVar(&p.reads, "reads", false, "each client writes one key and then reads it; the results count reads as writes")
 	flags.StringVar(&p.slowSync, "slow-sync", "", "a library that servers load first, and that adds 1 ms to each sync")
+	flags.StringVar(&p.json, "json", "", "a file for all figures, which perf/run.sh prints as tables")
 	if err := flags.Parse(args); err != nil {
 		return nil, err
 	}

@@ -1,6 +1,5 @@
 //! Runs a load in a child process.
 
-use std::collections::BTreeSet;
 use std::env;
 use std::fs::{self, File};
 use std::io::BufReader;
@@ -13,55 +12,21 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::suite::{Case, SATURATING_RATE};
+use super::suite::Case;
 use crate::cli::{DEFAULT_DURATION, DEFAULT_WARMUP, DriverName};
 use crate::engine::{BASELINES, Baseline};
 use crate::machine::Machine;
 use crate::quantity::duration;
 use crate::results::origin::Origin;
 use crate::results::report::{OWN_NAME, Report};
-use crate::results::result_line::{RATE_MAX, ResultLine};
-
-/// etcd's rafthttp: the name of its program, and in `RESULT impl=`.
-pub const RAFTHTTP: &str = "go-rafthttp";
+use crate::results::result_line::ResultLine;
+use crate::rivals::{self, Rival, Source};
 
 /// A run is killed if it takes this much longer than its warm-up and duration.
 const OVERTIME_MAX: Duration = Duration::from_secs(60);
 
 /// One run of `floor` measures several variants, each with the whole warm-up and duration. This bounds their number.
 const FLOOR_VARIANTS_MAX: u32 = 10;
-
-/// The baselines in `rivals/`, each with the flags of which it has only one value. It refuses other values.
-const FIXED_FLAGS: [(&str, &[(&str, &str)]); 5] = [
-    ("tcp-monoio", &[SLEEPS]),
-    ("tcp-tokio", &[SLEEPS, EPOLL]),
-    ("tcp-tuned", &[EPOLL]),
-    ("tonic", &[SLEEPS, EPOLL]),
-    (RAFTHTTP, &[SLEEPS, EPOLL, ("--host", "thread"), ("--send", "owned"), ("--receive", "owned")]),
-];
-const SLEEPS: (&str, &str) = ("--spin", "never");
-const EPOLL: (&str, &str) = ("--driver", "epoll");
-
-/// `None` for a program that is not in `rivals/`, such as another build of raftring-perf.
-fn fixed_flags(program: &str) -> Option<&'static [(&'static str, &'static str)]> {
-    FIXED_FLAGS.into_iter().find_map(|(name, flags)| (name == program).then_some(flags))
-}
-
-/// A line for each baseline among `programs`. It names the values that the baseline gets instead of those of a load.
-pub fn notes<'a>(programs: impl IntoIterator<Item = &'a str>) -> Vec<String> {
-    let note = |program| {
-        let flags: String =
-            fixed_flags(program)?.iter().map(|(flag, value)| format!(" {flag} {value}")).collect();
-        Some(format!("{program} always uses{flags}"))
-    };
-    programs.into_iter().collect::<BTreeSet<_>>().into_iter().filter_map(note).collect()
-}
-
-/// The program whose highest rate the shares refer to: the first of `rivals` that has `load`, or else raftring.
-#[must_use]
-pub fn baseline<'a>(rivals: &[&'a str]) -> &'a str {
-    rivals.iter().copied().find(|name| *name != RAFTHTTP).unwrap_or(OWN_NAME)
-}
 
 /// A program that takes the flags of a load and prints a `RESULT` line.
 #[derive(Clone, Debug)]
@@ -92,9 +57,30 @@ impl Program {
         Ok(Self { name: baseline.name.to_owned(), flags: vec![baseline.flag.to_owned()], ..Self::this()? })
     }
 
+    /// The program that `--rival` names; `None` if it is optional and was not built.
+    ///
+    /// # Errors
+    /// If there is no such program.
+    pub fn find(name_or_path: &str) -> Result<Option<Self>> {
+        let rival = rivals::named(name_or_path);
+        let path = match rival {
+            Some(rival) => Self::this()?.path.with_file_name(rival.name),
+            None => PathBuf::from(name_or_path),
+        };
+        match rival {
+            _ if path.is_file() => Ok(Some(Self::rival(&path))),
+            // The build has printed why it is skipped.
+            Some(Rival { source: Source::Go(_), .. }) => Ok(None),
+            Some(_) => bail!("there is no program at {}: use perf/run.sh, which builds it", path.display()),
+            None => {
+                let names = Vec::from_iter(rivals::RIVALS.iter().map(|rival| rival.name)).join(", ");
+                bail!("there is no program at {}: give a path, or one of {names}", path.display())
+            }
+        }
+    }
+
     /// A competitor, named after its file.
-    #[must_use]
-    pub fn rival(path: &Path) -> Self {
+    fn rival(path: &Path) -> Self {
         let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
         Self { name, path: path.to_owned(), flags: Vec::new() }
     }
@@ -102,7 +88,7 @@ impl Program {
     /// The same program with this I/O driver, if it is a baseline in `rivals/`. Other programs may not have the flag.
     #[must_use]
     pub fn with_driver(mut self, driver: DriverName) -> Self {
-        if fixed_flags(&self.name).is_some() {
+        if rivals::named(&self.name).is_some() {
             self.flags.extend(driver.flags());
         }
         self
@@ -111,12 +97,7 @@ impl Program {
     /// The arguments for `case`, in which each flag that is fixed in this program has its fixed value.
     fn arguments(&self, case: &Case) -> Vec<String> {
         let mut arguments = [&case.flags[..], &self.flags].concat();
-        // Another program may be a release before 0.9, which knows only the number.
-        if self.name != OWN_NAME && fixed_flags(&self.name).is_none() {
-            let rates = arguments.iter_mut().filter(|argument| *argument == SATURATING_RATE);
-            rates.for_each(|rate| *rate = RATE_MAX.to_string());
-        }
-        for (flag, value) in fixed_flags(&self.name).unwrap_or_default() {
+        for (flag, value) in rivals::named(&self.name).into_iter().flat_map(|rival| rival.fixed_flags) {
             for at in 1..arguments.len() {
                 if arguments[at - 1] == *flag {
                     arguments[at] = (*value).to_owned();
@@ -128,8 +109,8 @@ impl Program {
         arguments
     }
 
-    /// Whether it has the subcommand of `case`. The program for etcd's rafthttp has no `load`. Only raftring and the
-    /// baselines of `engine` have that load, and those have nothing else.
+    /// Whether it has the subcommand of `case`. Only raftring and the baselines of `engine` have that load, and those have
+    /// nothing else.
     #[must_use]
     pub fn has(&self, case: &Case) -> bool {
         if let Some(baseline) = BASELINES.iter().find(|baseline| baseline.name == self.name) {
@@ -138,7 +119,7 @@ impl Program {
         if case.is_engine() {
             return self.name == OWN_NAME;
         }
-        self.name != RAFTHTTP || case.flags.first().is_none_or(|command| command != "load")
+        rivals::has_load(&self.name) || case.flags.first().is_none_or(|command| command != "load")
     }
 
     /// Runs `case` and returns what it reported; its files go to `folder`.
@@ -221,6 +202,7 @@ mod tests {
     use rustix::process::test_kill_process;
 
     use super::*;
+    use crate::rivals::{RAFTHTTP, notes};
 
     #[test]
     fn a_baseline_gets_the_values_that_it_has_and_a_note_names_them() {
@@ -230,10 +212,6 @@ mod tests {
         };
         assert_eq!(arguments(RAFTHTTP), "--spin never --host=thread --send owned --warmup 0 --driver=epoll");
         assert_eq!(arguments("tonic"), "--spin never --host=core --send lent --warmup 0 --driver=epoll");
-        assert_eq!(
-            arguments("tcp-monoio"),
-            "--spin never --host=core --send lent --warmup 0 --driver=io_uring"
-        );
         assert_eq!(arguments("mine"), "--spin 50us --host=core --send lent --warmup 0");
         assert_eq!(
             notes([OWN_NAME, "tonic", "mine", "tonic"]),

@@ -10,6 +10,7 @@ use super::sweep;
 use crate::results::ratio::{RATIO_NOTE, Ratio};
 use crate::results::report::{OWN_NAME, Report};
 use crate::results::saved::{self, Load};
+use crate::results::table::Table;
 
 /// The followers of a run without `--followers`.
 pub(super) const FOLLOWERS: usize = 255;
@@ -51,12 +52,13 @@ pub(super) fn series<'a>(loads: &'a [Load<'a>]) -> Vec<(&'a str, Vec<Step<'a>>)>
 
 pub(super) fn print(out: &mut impl Write, reports: &[Report]) -> Result<()> {
     for (name, steps) in series(&saved::by_load(reports)) {
-        writeln!(out, "\n{name}\n  leader's cores  proposals/s  speed-up")?;
+        let mut table = Table::new("leader's cores", ["proposals/s", "speed-up"]);
         for Step { cores, runs, speed_up } in steps {
             let rate = sweep::cell(runs, ("", sweep::acked)) + sweep::mark(runs);
-            let speed_up = speed_up.filter(|_| cores > 1).map_or(String::new(), |ratio| format!("  {ratio}"));
-            writeln!(out, "  {cores:>14}  {rate:>11}{speed_up}")?;
+            let speed_up = speed_up.filter(|_| cores > 1).map_or(String::new(), |ratio| ratio.to_string());
+            table.push(cores, [rate, speed_up]);
         }
+        writeln!(out, "\n{name}\n{table}")?;
     }
     Ok(writeln!(out, "{RATIO_NOTE}\n{NOTE}")?)
 }

@@ -6,14 +6,12 @@
 pub mod child;
 mod cores;
 pub mod diff;
-pub mod goals;
+pub mod figures;
 pub mod overview;
 pub mod page;
 pub mod repeat;
 pub mod suite;
 pub mod sweep;
-pub mod table;
-pub mod tls;
 
 use std::io::{IsTerminal, Write, stdout};
 use std::path::PathBuf;
@@ -21,16 +19,15 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 
-use crate::cli::{CompareArgs, Suite};
+use crate::cli::{CompareArgs, DriverName, Suite};
 use crate::control;
 use crate::engine::{BASELINES, PLAIN_BASELINES};
 use crate::followers::Ports;
 use crate::output::Output;
 use crate::progress::Progress;
 use crate::results::report::{self, Report, RunName};
-use crate::results::spread::Spread;
 use crate::results::{rates, saved};
-use crate::signals;
+use crate::{affinity, rivals, signals};
 use child::Program;
 use overview::{Summary, screen};
 use repeat::Runs;
@@ -43,16 +40,19 @@ const FOLLOWERS_WAIT_MAX: Duration = Duration::from_secs(600);
 const SWEEP_PLOT: &str = "sweep.svg";
 
 /// Runs everything and prints the results, also after a signal. It fails if any run failed.
-pub fn run(args: &CompareArgs, progress: &Progress) -> Result<()> {
-    signals::deferring(|| compare(args, progress))
+pub fn run(suite: Suite<'_>, args: &CompareArgs, progress: &Progress) -> Result<()> {
+    signals::deferring(|| compare(suite, args, progress))
 }
 
-fn compare(args: &CompareArgs, progress: &Progress) -> Result<()> {
-    args.turns.check()?;
+fn compare(suite: Suite<'_>, args: &CompareArgs, progress: &Progress) -> Result<()> {
+    ensure!(args.rounds > 0, "--rounds 0 compares nothing: give at least 1");
+    affinity::check(&args.cores)?;
     let mut out = args.files.output(args.report.as_deref())?;
-    let mut comparison = Comparison::new(args, progress)?;
-    let has_own_ratios = matches!(args.suite, Suite::Cores | Suite::Goals | Suite::Tls);
-    if args.turns.rivals.is_empty() && !has_own_ratios && !comparison.cases.iter().all(Case::is_engine) {
+    let mut comparison = Comparison::new(suite, args, progress)?;
+    if matches!(suite, Suite::Load(_))
+        && args.rivals.is_empty()
+        && !comparison.cases.iter().all(Case::is_engine)
+    {
         writeln!(out, "no --rival given: no ratios are printed")?;
     }
     control::wait_for(&comparison.processes(), FOLLOWERS_WAIT_MAX)?;
@@ -103,6 +103,7 @@ fn by_cause(failures: &[Failure]) -> String {
 }
 
 struct Comparison<'a> {
+    suite: Suite<'a>,
     args: &'a CompareArgs,
     progress: &'a Progress,
     /// The baseline, raftring, and the competitors.
@@ -112,28 +113,33 @@ struct Comparison<'a> {
     floors: usize,
     reports: Vec<Report>,
     failures: Vec<Failure>,
-    /// The speed of the cipher in each round of the suite `tls`.
-    cipher: Vec<f64>,
+}
+
+/// The programs with these names or paths, without optional ones that were not built.
+fn find_rivals(names: &[&str], driver: DriverName) -> Result<Vec<Program>> {
+    let mut found: Vec<Program> = Vec::new();
+    for name in names {
+        let Some(rival) = Program::find(name)? else { continue };
+        // Tables and files identify the programs by name.
+        let is_taken = rival.name == report::OWN_NAME || found.iter().any(|other| other.name == rival.name);
+        ensure!(!is_taken, "another program has the same name as {name}: rename the file");
+        found.push(rival.with_driver(driver));
+    }
+    Ok(found)
 }
 
 /// One run of a comparison: the numbers of its round, case and program.
 type Turn = (usize, usize, usize);
 
 impl<'a> Comparison<'a> {
-    fn new(args: &'a CompareArgs, progress: &'a Progress) -> Result<Self> {
+    fn new(suite: Suite<'a>, args: &'a CompareArgs, progress: &'a Progress) -> Result<Self> {
         let own = Program::this()?;
         let mut programs = vec![own.clone(), Program { flags: args.driver.flags(), ..own }];
-        if args.suite == Suite::Quorum {
-            let mut never = programs[1].clone();
-            never.name += "-spin-never";
-            never.flags.push("--spin=never".to_owned());
-            programs.push(never);
-        }
-        programs.extend(args.turns.rivals.iter().map(|path| Program::rival(path).with_driver(args.driver)));
-        let floors = suite::floors(args);
-        let loads = suite::cases(args)?;
+        programs.extend(find_rivals(&args.rivals_of(suite), args.driver)?);
+        let floors = Vec::from_iter(suite::floor(suite, args));
+        let loads = suite::cases(suite, args)?;
         ensure!(
-            args.suite != Suite::Cores || args.turns.rivals.is_empty(),
+            suite != Suite::Cores || args.rivals.is_empty(),
             "only raftring has a leader with several cores: leave --rival out"
         );
         for program in &programs {
@@ -144,16 +150,16 @@ impl<'a> Comparison<'a> {
                 loads[0].flags[0]
             );
         }
-        let is_compared = !args.turns.rivals.is_empty() || !args.load.is_empty();
         for baseline in &BASELINES {
             // A suite has only the usual baselines.
-            let is_wanted = PLAIN_BASELINES.contains(&baseline.name) || !args.load.is_empty();
-            if is_compared && is_wanted && loads.iter().any(|load| load.is_compared_with(baseline)) {
+            let is_wanted = PLAIN_BASELINES.contains(&baseline.name) || matches!(suite, Suite::Load(_));
+            if is_wanted && loads.iter().any(|load| load.is_compared_with(baseline)) {
                 programs.push(Program::of_engine(baseline)?);
             }
         }
         let cases = floors.iter().cloned().chain(loads).collect();
         Ok(Self {
+            suite,
             args,
             progress,
             programs,
@@ -161,25 +167,25 @@ impl<'a> Comparison<'a> {
             floors: floors.len(),
             reports: Vec::new(),
             failures: Vec::new(),
-            cipher: Vec::new(),
         })
     }
 
-    /// Each round of the loads starts with another program. Bare sockets follow the first round, in an
-    /// overview every second one, and for goals each one.
+    /// Each round of the loads starts with another program. Bare sockets follow every second round.
     fn turns(&self) -> Vec<Turn> {
         let mut turns: Vec<Turn> = Vec::new();
-        for round in 0..self.args.turns.rounds {
+        for round in 0..self.args.rounds {
             for case in self.floors..self.cases.len() {
                 let has_case = |program: &usize| self.programs[*program].has(&self.cases[case]);
                 let mut players = Vec::from_iter((1..self.programs.len()).filter(has_case));
                 let names = self.cases.iter().map(|case| case.name.as_str());
-                if self.args.load.is_empty() && suite::is_cost_probe(&self.cases[case].name, names) {
+                if !matches!(self.suite, Suite::Load(_))
+                    && suite::is_cost_probe(&self.cases[case].name, names)
+                {
                     players.retain(|program| self.programs[*program].name == self.baseline());
                 }
                 turns.extend(interleave(round, players).into_iter().map(|program| (round, case, program)));
             }
-            if round == 0 || self.is_overview() && round % 2 == 0 || self.args.suite == Suite::Goals {
+            if round % 2 == 0 {
                 turns.extend((0..self.floors).map(|case| (round, case, 0)));
             }
         }
@@ -200,7 +206,7 @@ impl<'a> Comparison<'a> {
             let name = if program == 0 { "floor" } else { &self.programs[program].name };
             let case = &self.cases[case];
             self.progress.step(done, turns.len(), began.elapsed(), &format!("{name}: {}", case.name));
-            let (folder, cores) = (self.args.turns.folder(round), &self.args.turns.cores);
+            let (folder, cores) = (self.args.folder(round), &self.args.cores);
             let run = |case: Case| runs.undisturbed(|| self.programs[program].run(&case, &folder, cores));
             let reports = self.with_rate(case).and_then(run);
             let has_failed = reports.is_err();
@@ -241,9 +247,6 @@ impl<'a> Comparison<'a> {
             if has_failed {
                 control::wait_for(&self.processes(), control::LATE_MAX)?;
             }
-            if self.args.suite == Suite::Tls && turns.get(done + 1).is_none_or(|next| next.0 != round) {
-                self.cipher.extend(tls::cipher_speed());
-            }
         }
         if lines_shown > 0 {
             self.progress.keep(&[String::new()]);
@@ -281,7 +284,7 @@ impl<'a> Comparison<'a> {
     }
 
     fn baseline(&self) -> &str {
-        child::baseline(&self.names()[1..])
+        rivals::pacer(&self.names()[1..])
     }
 
     fn summary(&self) -> Summary<'_> {
@@ -295,25 +298,25 @@ impl<'a> Comparison<'a> {
     }
 
     fn sweep_plot(&self) -> Option<PathBuf> {
-        (self.args.suite == Suite::Sweep).then(|| self.args.turns.results.join(SWEEP_PLOT))
+        (self.suite == Suite::Sweep).then(|| self.args.results.join(SWEEP_PLOT))
     }
 
     fn is_overview(&self) -> bool {
-        self.args.suite == Suite::Overview
+        self.suite == Suite::Overview
     }
 
     fn page(&self) -> Option<PathBuf> {
-        let name = match self.args.suite {
+        let name = match self.suite {
             Suite::Overview => Some("overview.html"),
             Suite::Sweep => Some("sweep.html"),
             Suite::Cores => Some("cores.html"),
             _ => None,
         };
-        self.args.report.clone().or_else(|| Some(self.args.turns.results.join(name?)))
+        self.args.report.clone().or_else(|| Some(self.args.results.join(name?)))
     }
 
     fn save(&self) -> Result<()> {
-        saved::write_comparison(&self.reports, &self.args.turns.results)
+        saved::write_comparison(&self.reports, &self.args.results)
     }
 
     /// Writes the page and the other files, if they were asked for.
@@ -327,14 +330,12 @@ impl<'a> Comparison<'a> {
 
     fn print(&self, out: &mut Output, is_saved: bool) -> Result<()> {
         let reports = &self.reports;
-        let (suite, details) = (self.args.suite, self.args.details);
+        let (suite, details) = (self.suite, self.args.details);
         let has_rates =
-            self.args.load.first().is_some_and(|command| command == "load") && self.cases.len() > 1;
-        let has_one_table = has_rates || suite == Suite::Quorum;
-        let has_summary =
-            matches!(suite, Suite::Overview | Suite::Sweep | Suite::Cores | Suite::Goals | Suite::Tls);
-        if !(has_summary || has_one_table) || details {
-            table::print(out, reports)?;
+            matches!(suite, Suite::Load([command, ..]) if command == "load") && self.cases.len() > 1;
+        let has_summary = has_rates || matches!(suite, Suite::Overview | Suite::Sweep | Suite::Cores);
+        if !has_summary || details {
+            figures::print(out, reports)?;
             writeln!(out)?;
         }
         if !stdout().is_terminal() {
@@ -343,15 +344,13 @@ impl<'a> Comparison<'a> {
         }
         screen::print_origin(out, reports)?;
         if !self.is_overview() || details {
-            child::notes(reports.iter().map(Report::program))
+            rivals::notes(reports.iter().map(Report::program))
                 .iter()
                 .try_for_each(|note| writeln!(out, "{note}"))?;
         }
         match suite {
             Suite::Overview => screen::print(out, &self.summary())?,
             Suite::Cores => cores::print(out, reports)?,
-            Suite::Goals => goals::print(out, reports)?,
-            Suite::Tls => tls::print(out, reports, Spread::of(self.cipher.clone()))?,
             _ => {}
         }
         if self.is_overview() && details {
@@ -363,10 +362,10 @@ impl<'a> Comparison<'a> {
                 page::print_place(out, &file)?;
             }
         }
-        if has_one_table {
+        if has_rates {
             rates::print_table(out, reports)?;
         }
-        if (has_summary || has_one_table) && !self.is_overview() {
+        if has_summary && !self.is_overview() {
             rates::print_bounds(out, reports)?;
         }
         if has_rates {

@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 
-use super::{cores, goals, overview, sweep, tls};
+use super::{cores, overview, sweep};
 use crate::cli::{CompareArgs, Suite};
 use crate::engine;
 use crate::followers::{Followers, Ports};
@@ -117,117 +117,52 @@ impl Case {
     }
 }
 
-/// The loads of `quick`, which must end within three minutes with one competitor. Without a `--spin` flag the
-/// default is measured.
-const QUICK: [&str; 6] = [
-    "push --entry-size 64",
-    "push --entry-size 4096",
-    "push --entry-size 64 --followers 16",
-    "rtt --entry-size 64",
-    "rtt --entry-size 64 --spin 50us",
-    "rtt --entry-size 64 --spin 50us --cores LAST",
-];
-
-/// Loads with bursts, single messages, many followers, and an application thread.
-const MORE: [&str; 19] = [
-    "push --entry-size 64 --spin 0",
-    "push --entry-size 64 --spin 0 --window 4096",
-    "push --entry-size 64 --spin 0 --entries-per-message 16",
-    "push --entry-size 1024 --spin 0",
-    "push --entry-size 4096 --spin 0",
-    "rtt --entry-size 64 --followers 2",
-    "rtt --entry-size 64 --spin 0",
-    "rtt --entry-size 64 --spin 0 --followers 128",
-    "rtt --entry-size 64 --host thread",
-    "push --entry-size 64 --spin 0 --host thread",
-    "push --entry-size 64 --spin 0 --host thread --window 128",
-    "push --entry-size 64 --spin 0 --host thread --rate 200000 --burst 64",
-    "push --entry-size 64 --spin 0 --host thread --rate 200000 --burst 1024",
-    "push --entry-size 64 --host thread --rate 1000 --burst 1",
-    "push --entry-size 64 --host thread --rate 1000 --burst 1 --followers 16",
-    "push --entry-size 128 --spin 0 --entries-per-message 64 --followers 16",
-    "push --entry-size 65536 --spin 0 --window 128",
-    "push --entry-size 4096 --spin 0 --followers 16 --window 256",
-    "push --entry-size 64 --spin 0 --followers 128",
-];
-
-/// The same load for groups of 2 to 128 members.
-const FOLLOWERS: [usize; 7] = [1, 2, 4, 8, 16, 64, 127];
-
-/// Message rates and round trips, with few and many followers.
-const FIGURES: [&str; 9] = [
-    "push",
-    "push --followers 16",
-    "push --entry-size 4096",
-    "push --host thread",
-    "push --host thread --send owned --receive owned",
-    "push --host thread --followers 15",
-    "rtt",
-    "rtt --followers 16",
-    "rtt --followers 128",
-];
-
-/// The latency of a raft server that has a rate.
-const QUORUM: [&str; 4] = [
-    "load --followers 3 --rate 2000",
-    "load --followers 3 --rate 20000",
-    "load --followers 15 --rate 2000",
-    "load --followers 15 --rate 20000",
-];
+/// The suite `tls` runs each of these without TLS, and with it.
+pub(crate) const TLS_LOADS: [&str; 3] =
+    ["push --entry-size 64", "push --entry-size 4096", "rtt --entry-size 64"];
 
 /// The loads for all programs.
 ///
 /// # Errors
 /// If the suite cannot have the followers that are given.
-pub fn cases(args: &CompareArgs) -> Result<Vec<Case>> {
-    if !args.load.is_empty() {
-        let each = by_followers(&args.load).into_iter().flat_map(|flags| by_rate(&flags));
-        return Ok(each.map(|flags| Case { name: flags.join(" "), flags }).collect());
-    }
+pub fn cases(suite: Suite<'_>, args: &CompareArgs) -> Result<Vec<Case>> {
     let followers = args.followers.clone().unwrap_or_default();
     ensure!(
-        followers.counts.is_empty() || matches!(args.suite, Suite::Sweep | Suite::Followers | Suite::Cores),
+        followers.counts.is_empty() || matches!(suite, Suite::Sweep | Suite::Cores),
         "this suite has its own numbers of followers: write perf/run.sh sweep --followers {followers}"
     );
     followers.each().iter().try_for_each(|one| one.of_one_run().map(drop))?;
-    let cases = loads(args, &followers).into_iter().map(|load| Case::new(&load, time(args.suite)));
-    let cases = Vec::from_iter(cases.filter_map(|case| case.on(&followers.processes)));
-    ensure!(!cases.is_empty(), "this suite needs more followers than {followers}: give a range of ports");
-    Ok(cases)
-}
-
-fn loads(args: &CompareArgs, followers: &Followers) -> Vec<String> {
-    let counts = |usual: &[usize]| match followers.remote() {
-        _ if !followers.counts.is_empty() => followers.counts.clone(),
-        0 => usual.to_vec(),
-        all => usual.iter().copied().filter(|count| *count < all).chain([all]).collect(),
-    };
-    let last = args.turns.cores.last().copied().unwrap_or_default().to_string();
-    let listed = |loads: &[&str]| loads.iter().map(|load| load.replace("LAST", &last)).collect();
-    match args.suite {
-        Suite::Quick | Suite::Standard => listed(&QUICK),
-        Suite::Full => listed(&[&QUICK[..], &MORE].concat()),
-        Suite::Figures => listed(&FIGURES),
-        Suite::Quorum => listed(&QUORUM),
-        Suite::Followers => counts(&FOLLOWERS)
-            .iter()
-            .map(|count| format!("push --entry-size 64 --followers {count}"))
-            .collect(),
-        Suite::Sweep => counts(&sweep::FOLLOWERS).into_iter().flat_map(sweep::loads).collect(),
-        Suite::Cores => {
-            let is_remote = followers.remote() > 0;
-            let counts = counts(if is_remote { &[] } else { &[cores::FOLLOWERS] });
-            counts
-                .into_iter()
-                .flat_map(|count| cores::loads(count, args.turns.cores.len(), is_remote))
-                .collect()
+    let loads: Vec<String> = match suite {
+        Suite::Load(flags) => {
+            let each = by_followers(flags).into_iter().flat_map(|flags| by_rate(&flags));
+            return Ok(each.map(|flags| Case { name: flags.join(" "), flags }).collect());
         }
         Suite::Overview => {
             let skipped = overview::skipped().map(|(load, _)| load);
             overview::loads(args.details).filter(|load| Some(load.as_str()) != skipped).collect()
         }
-        Suite::Goals => goals::loads(&args.turns),
-        Suite::Tls => tls::loads(),
+        Suite::Sweep => counts(&followers, &sweep::FOLLOWERS).into_iter().flat_map(sweep::loads).collect(),
+        Suite::Cores => {
+            let is_remote = followers.remote() > 0;
+            let counts = counts(&followers, if is_remote { &[] } else { &[cores::FOLLOWERS] });
+            counts.into_iter().flat_map(|count| cores::loads(count, args.cores.len(), is_remote)).collect()
+        }
+        Suite::Tls => {
+            TLS_LOADS.into_iter().flat_map(|load| [load.to_owned(), format!("{load} --tls")]).collect()
+        }
+    };
+    let cases = loads.iter().map(|load| Case::new(load, time(suite)));
+    let cases = Vec::from_iter(cases.filter_map(|case| case.on(&followers.processes)));
+    ensure!(!cases.is_empty(), "this suite needs more followers than {followers}: give a range of ports");
+    Ok(cases)
+}
+
+/// The numbers of followers that are given, or else the `usual` ones, up to all remote followers.
+fn counts(followers: &Followers, usual: &[usize]) -> Vec<usize> {
+    match followers.remote() {
+        _ if !followers.counts.is_empty() => followers.counts.clone(),
+        0 => usual.to_vec(),
+        all => usual.iter().copied().filter(|count| *count < all).chain([all]).collect(),
     }
 }
 
@@ -276,28 +211,18 @@ fn rate_of(flags: &[String]) -> Option<(usize, &str, &str)> {
     value_of(flags, "--rate").filter(|_| flags[0] == "load")
 }
 
-/// The runs of bare sockets beside these loads. They have no followers in other processes.
+/// The run of bare sockets in the details of an overview. It has no followers in other processes.
 #[must_use]
-pub fn floors(args: &CompareArgs) -> Vec<Case> {
+pub fn floor(suite: Suite<'_>, args: &CompareArgs) -> Option<Case> {
     let is_remote = args.followers.as_ref().is_some_and(|followers| followers.remote() > 0);
-    let loads = match args.suite {
-        _ if is_remote || !args.load.is_empty() => Vec::new(),
-        Suite::Overview if args.details => vec![overview::floor(args.turns.cores.len())],
-        Suite::Overview | Suite::Quorum | Suite::Sweep | Suite::Cores | Suite::Tls => Vec::new(),
-        Suite::Goals => goals::floors(&args.turns),
-        _ => vec!["floor --entry-size 64".to_owned(), "floor --entry-size 4096".to_owned()],
-    };
-    loads.iter().map(|load| Case::new(load, time(args.suite))).collect()
+    let is_wanted = suite == Suite::Overview && args.details && !is_remote;
+    is_wanted.then(|| Case::new(&overview::floor(args.cores.len()), time(suite)))
 }
 
-fn time(suite: Suite) -> &'static str {
+fn time(suite: Suite<'_>) -> &'static str {
     match suite {
-        Suite::Quick | Suite::Followers | Suite::Goals | Suite::Tls => "--duration 1500ms --warmup 500ms",
-        Suite::Sweep | Suite::Cores => "--duration 1s --warmup 250ms",
         Suite::Overview => "--duration 500ms --warmup 150ms",
-        Suite::Figures => "--duration 500ms --warmup 250ms",
-        Suite::Quorum => "--duration 2s --warmup 500ms",
-        Suite::Standard | Suite::Full => "--duration 4s --warmup 1s",
+        _ => "--duration 1s --warmup 250ms",
     }
 }
 
@@ -349,18 +274,21 @@ mod tests {
         assert!(case.file_name().len() < 200, "{}", case.file_name());
     }
 
-    fn compare(flags: &str) -> CompareArgs {
-        let line = ["raftring-perf", "compare", "--cores", "0"].into_iter().chain(flags.split(' '));
-        let Command::Compare(args) = Cli::parse_from(line).command else { panic!("it is a comparison") };
-        args
+    /// The loads and the floor of a comparison.
+    fn cases_of(line: &str) -> Result<Vec<Case>> {
+        let line = ["raftring-perf"].into_iter().chain(line.split(' '));
+        let Command::Comparison(comparison) = Cli::parse_from(line).command else {
+            panic!("it is a comparison")
+        };
+        let (suite, args) = comparison.parts();
+        Ok(cases(suite, args)?.into_iter().chain(floor(suite, args)).collect())
     }
 
     #[test]
     fn every_case_of_every_suite_is_a_valid_command_with_its_own_file() {
-        for &suite in <Suite as clap::ValueEnum>::value_variants() {
+        for suite in ["overview", "sweep", "cores", "tls"] {
             for flags in ["--details --rival x", "--followers a:1-100,b:1-100"] {
-                let args = CompareArgs { suite, ..compare(flags) };
-                let all = [cases(&args).expect("it has some"), floors(&args)].concat();
+                let all = cases_of(&format!("{suite} --cores 0 {flags}")).expect("it has some");
                 for case in &all {
                     let case = if case.relative_rate().is_some() { case.at_rate("1") } else { case.clone() };
                     let line = [&["raftring-perf".to_owned()], &case.flags[..], &case.cores(&[0])].concat();
@@ -379,16 +307,15 @@ mod tests {
     #[test]
     fn a_sweep_takes_numbers_and_addresses_of_followers() {
         let followers = |flags| {
-            let mut each =
-                Vec::from_iter(cases(&compare(flags))?.iter().map(|case| case.followers().to_string()));
+            let mut each = Vec::from_iter(cases_of(flags)?.iter().map(|case| case.followers().to_string()));
             each.dedup();
             anyhow::Ok(each.join(" "))
         };
-        assert_eq!(followers("--suite sweep --followers 5,1k").expect("valid"), "5 1000");
-        assert_eq!(followers("--suite sweep --followers a:1-9").expect("valid"), "3,a:1-9 7,a:1-9 9,a:1-9");
-        assert_eq!(followers("-- load --followers=2,4,a:1-9").expect("valid"), "2,a:1-9 4,a:1-9");
-        assert!(followers("--suite sweep --followers 10,a:1-9").is_err());
-        assert!(followers("--suite quorum --followers 5").is_err());
+        assert_eq!(followers("sweep --followers 5,1k").expect("valid"), "5 1000");
+        assert_eq!(followers("sweep --followers a:1-9").expect("valid"), "3,a:1-9 7,a:1-9 9,a:1-9");
+        assert_eq!(followers("compare -- load --followers=2,4,a:1-9").expect("valid"), "2,a:1-9 4,a:1-9");
+        assert!(followers("sweep --followers 10,a:1-9").is_err());
+        assert!(followers("overview --followers 5").is_err());
     }
 
     #[test]

@@ -5,21 +5,23 @@ use std::io::Write;
 
 use anyhow::Result;
 
-use super::page::plot::{self, Axis, TIME, escape};
+use super::page::plot::{self, Axis, TIME};
 use super::suite::{SATURATING_RATE, SINGLE_RATE};
+use crate::results::measurements::or_dash;
 use crate::results::ratio::{RATIO_NOTE, Ratio, digits};
 use crate::results::report::Report;
 use crate::results::result_line::ResultLine;
 use crate::results::saved::{self, Load};
 use crate::results::spread::Spread;
+use crate::results::table::{Table, escape};
 
 pub(super) const FOLLOWERS: [usize; 8] = [3, 7, 15, 31, 63, 127, 255, 511];
 
 /// The rate of a mostly idle leader. The leader and the followers together take about this much.
-pub(super) const IDLE: &str = "0.5cpu";
+pub(crate) const IDLE: &str = "0.5cpu";
 
 /// The rate of a busy leader. The baseline sustains it because several proposals share each write.
-pub(super) const BUSY: &str = "5cpu";
+pub(crate) const BUSY: &str = "5cpu";
 
 /// Saved results of releases before 0.8 have their latencies at this rate.
 pub(super) const SHARE: &str = "5%";
@@ -100,13 +102,13 @@ pub(super) fn acked(result: &ResultLine) -> Option<f64> {
     Some(result.proposals?.proposals_per_s)
 }
 
-pub(super) fn load(followers: usize, rate: &str) -> String {
+pub(crate) fn load(followers: usize, rate: &str) -> String {
     format!("load --followers {followers} --rate {rate}")
 }
 
 /// The median of a figure with its unit, as text.
 pub(super) fn cell(runs: &[&Report], (unit, figure): (&str, fn(&ResultLine) -> Option<f64>)) -> String {
-    saved::median(runs, figure).map_or_else(|| "-".to_owned(), |median| plot::value(median, unit == TIME))
+    or_dash(saved::median(runs, figure).map(|median| plot::value(median, unit == TIME)))
 }
 
 /// What follows a figure of these runs.
@@ -137,42 +139,33 @@ pub(super) fn note(loads: &[Load<'_>], baseline: &str) -> String {
 /// latencies were measured.
 pub fn print(out: &mut impl Write, reports: &[Report], programs: &[&str], baseline: &str) -> Result<()> {
     let loads = saved::by_load(reports);
-    writeln!(out)?;
     let counts = counts(&loads);
-    print_row(out, "followers", counts.iter().map(ToString::to_string))?;
+    let mut table = Table::new("followers", &counts);
     let offered: Panel = ("Proposals/s when idle", "", IDLE, |r| Some(r.proposals?.rate));
     for ((title, unit, rate, figure), programs) in
         PANELS.map(|panel| (panel, programs)).into_iter().chain([(offered, &[baseline][..])])
     {
-        writeln!(out, "{title}")?;
+        table.push_heading(title);
         let loads = &loads;
         let of = |program| counts.iter().map(move |&followers| runs_of(loads, program, followers, rate));
         for program in programs {
-            print_row(
-                out,
-                &format!("  {program}"),
-                of(program).map(|runs| cell(runs, (unit, figure)) + mark(runs)),
-            )?;
+            table.push(program, of(program).map(|runs| cell(runs, (unit, figure)) + mark(runs)));
         }
         for other in programs.iter().skip(1) {
             let ratios = of(programs[0]).zip(of(other)).map(|(own, other)| saved::ratio(own, other, figure));
-            let medians = ratios.clone().map(|ratio| match ratio {
-                Some(ratio) => {
-                    format!("{}{} x", if ratio.is_ranked() { "" } else { "~" }, digits(ratio.0.median))
-                }
-                None => "-".to_owned(),
-            });
-            print_row(out, &format!("  {} / {other}", programs[0]), medians)?;
-            print_row(out, "", ratios.map(|ratio| ratio.map_or(String::new(), Ratio::range)))?;
+            let median = |ratio: Ratio| {
+                format!("{}{} x", if ratio.is_ranked() { "" } else { "~" }, digits(ratio.0.median))
+            };
+            table.push(
+                format!("{} / {other}", programs[0]),
+                ratios.clone().map(|ratio| or_dash(ratio.map(median))),
+            );
+            table.push("", ratios.map(|ratio| ratio.map_or(String::new(), Ratio::range)));
         }
     }
+    writeln!(out, "\n{table}")?;
     writeln!(out, "{RATIO_NOTE}\n~ is unclear. {DISTURBED_NOTE} - has too few samples.")?;
     Ok(writeln!(out, "{}", note(&loads, baseline))?)
-}
-
-fn print_row(out: &mut impl Write, label: &str, cells: impl Iterator<Item = String>) -> Result<()> {
-    let cells: String = cells.map(|cell| format!("{cell:>12}")).collect();
-    Ok(writeln!(out, "{}", format!("{label:<24}{cells}").trim_end())?)
 }
 
 /// The plots as an SVG file without a style sheet, which any viewer can show.

@@ -24,6 +24,7 @@ use crate::measure::player::{Player, allow_descriptors};
 use crate::measure::raftring_player::Raftring;
 use crate::measure::remote::Run;
 use crate::output::{Output, complain};
+use crate::rivals;
 
 /// How long a client may take to say what it wants. Others wait meanwhile.
 const REQUEST_MAX: Duration = Duration::from_secs(5);
@@ -33,9 +34,6 @@ const LISTEN_MAX: Duration = Duration::from_secs(5);
 
 /// Pause before an operation that failed is tried again.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
-
-/// The only programs that a leader can start here. They are in the directory of this one.
-const BASELINES: [&str; 4] = ["tcp-tokio", "tcp-tuned", "tcp-monoio", "tonic"];
 
 /// The variable in which a baseline gets its first address and its run, as JSON.
 const HANDOVER: &str = "RAFTRING_PERF_RUN";
@@ -131,9 +129,11 @@ pub(crate) fn take_over(player: &dyn Player, args: &FollowArgs) -> Result<()> {
 
 fn hand_over(run: &Run, listeners: Vec<TcpListener>, control: &TcpStream) -> Result<()> {
     let name = run.program.as_str();
+    // A leader can start no other program here.
+    let baselines = Vec::from_iter(rivals::with_remote_followers());
     ensure!(
-        BASELINES.contains(&name),
-        "it has no followers for {name:?}, but only for raftring and {BASELINES:?}"
+        baselines.contains(&name),
+        "it has no followers for {name:?}, but only for raftring and {baselines:?}"
     );
     let address = listeners[0].local_addr()?;
     drop(listeners);

@@ -14,12 +14,10 @@
 //! (`rivals/go-rafthttp`). [`floor`] measures plain sockets as a baseline.
 
 pub mod batch;
-pub mod black_hole;
 pub mod causes;
 pub mod certificate;
 pub mod clock;
 pub mod credit;
-pub mod disturbance;
 pub mod drive;
 pub mod floor;
 pub mod follow;

@@ -143,8 +143,6 @@ pub struct Plan {
     pub proposals_per_call: usize,
     /// So many of the first cores are the leader's, and each sends to its own followers.
     pub leader_cores: usize,
-    /// Whether there is an additional, unresponsive follower.
-    pub black_hole: bool,
     /// How the leader sends its messages in push mode.
     pub send: Sending,
     /// How followers get their messages in push mode.
@@ -410,7 +408,6 @@ pub(crate) mod tests {
             cores: vec![0],
             proposals_per_call: PROPOSALS_PER_CALL,
             leader_cores: 1,
-            black_hole: false,
             send: Sending::Lent,
             receive: Receive::Lent,
         }

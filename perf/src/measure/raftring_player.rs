@@ -19,7 +19,6 @@ use raftring::{
 use socket2::{Domain, Socket, Type};
 
 use crate::measure::batch::Batch;
-use crate::measure::black_hole::BlackHole;
 use crate::measure::causes::Causes;
 use crate::measure::certificate::{self, Pem};
 use crate::measure::follow::{Place, Stop};
@@ -59,7 +58,7 @@ impl Player for Raftring {
     }
 
     fn play(&self, plan: &Plan, meter: &Arc<Meter>, watch: &mut dyn FnMut()) -> Result<()> {
-        let mut cluster = Cluster::start(plan, meter)?;
+        let cluster = Cluster::start(plan, meter)?;
         cluster.connect()?;
         let load = cluster.start_load()?;
         watch();
@@ -83,7 +82,6 @@ struct Cluster {
     remotes: Remotes,
     /// What followers in other processes need for TLS.
     certificate: Option<Pem>,
-    hole: Option<BlackHole>,
     causes: Causes,
     host_threads: Vec<thread::JoinHandle<()>>,
 }
@@ -102,8 +100,6 @@ struct Member {
     heard: Mutex<HashSet<u64>>,
     /// Losses are ignored while the members connect, because streams may be replaced then.
     connected: AtomicBool,
-    /// The id of the unresponsive follower; 0 if there is none.
-    hole: u64,
 }
 
 /// The running load; it ends when the run is over.
@@ -115,7 +111,6 @@ impl Cluster {
         meter.note_driver(cores.driver());
         let leader = Arc::new(rtt::Leader::new(plan, meter));
         let threaded = plan.mode != Mode::Push && plan.host == Host::Thread;
-        let hole = if plan.black_hole { Some(BlackHole::open(plan.followers + 1)?) } else { None };
         let files = if plan.tls { Some(Scratch::new(&env::temp_dir())?) } else { None };
         let remotes = Remotes::connect(&plan.remote)?;
         let hosts = remotes.hosts()?;
@@ -134,7 +129,6 @@ impl Cluster {
                 inbox: threaded.then(Inbox::default),
                 heard: Mutex::default(),
                 connected: AtomicBool::new(false),
-                hole: hole.as_ref().map_or(0, |hole| hole.id),
             });
             let mut config = config_of(plan, number, tls.clone());
             config.observer = causes.observer();
@@ -145,8 +139,7 @@ impl Cluster {
         let members = members.collect::<Result<Vec<_>>>()?;
         let (plan, meter) = (plan.clone(), Arc::clone(meter));
         let host_threads = Vec::new();
-        Ok(Self { plan, meter, cores, members, remotes, certificate, hole, causes, host_threads }
-            .with_hosts())
+        Ok(Self { plan, meter, cores, members, remotes, certificate, causes, host_threads }.with_hosts())
     }
 
     /// Starts the application thread of each member that has one.
@@ -161,16 +154,12 @@ impl Cluster {
     /// Connects all members and waits until hellos have arrived at the followers on the msgapp stream and at
     /// the leader on the message stream. Otherwise the only message of a round trip could be lost on a stream
     /// that is not up.
-    fn connect(&mut self) -> Result<()> {
+    fn connect(&self) -> Result<()> {
         if !self.remotes.is_empty() {
             return self.connect_remotes();
         }
         let leader = self.members[0].transport();
         self.members[1..].chunks(CONNECTING_MAX).try_for_each(|some| self.connect_some(leader, some))?;
-        if let Some(hole) = &mut self.hole {
-            leader.add_peer_on(0, hole.id, [hole.url()?])?;
-            hole.swallow(leader, CLUSTER, &self.meter)?;
-        }
         for member in &self.members {
             member.connected.store(true, Ordering::SeqCst);
         }
@@ -255,14 +244,10 @@ impl Cluster {
             }
             (Mode::Push | Mode::Load, Host::Thread) => {
                 let (done, running) = channel();
-                let (mut load, hole) =
-                    (Load::new(&self.plan, &self.meter), self.hole.as_ref().map_or(0, |hole| hole.id));
+                let mut load = Load::new(&self.plan, &self.meter);
                 let owns = self.plan.send == Sending::Owned;
                 thread::spawn(move || {
-                    drive::on_thread(&mut load, |batch| {
-                        send(&leader, batch, owns);
-                        feed(&leader, hole, batch);
-                    });
+                    drive::on_thread(&mut load, |batch| send(&leader, batch, owns));
                     let _ = done.send(());
                 });
                 Ok(Running(vec![running]))
@@ -340,15 +325,6 @@ fn send(leader: &Transport, batch: &Batch, owns: bool) {
         leader.send(batch.iter().cloned());
     } else {
         leader.send_slice(batch);
-    }
-}
-
-/// Sends the unresponsive follower the same messages as the first follower.
-fn feed(leader: &Transport, hole: u64, batch: &Batch) {
-    if hole != 0 {
-        let first = batch.first().map(|message| message.to());
-        let copies = batch.iter().filter(|message| Some(message.to()) == first).cloned();
-        leader.send(copies.map(|message| Message { to: Some(hole), ..message }));
     }
 }
 
@@ -462,9 +438,8 @@ impl Raft for Member {
         false
     }
 
-    fn report_unreachable(&self, id: MemberId) {
-        let expected = id.0 == self.hole;
-        if !expected && self.connected.load(Ordering::SeqCst) && !self.meter.is_over() {
+    fn report_unreachable(&self, _id: MemberId) {
+        if self.connected.load(Ordering::SeqCst) && !self.meter.is_over() {
             self.meter.unreachable();
         }
     }

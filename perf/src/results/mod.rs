@@ -2,6 +2,7 @@
 
 pub mod export;
 pub mod histogram;
+pub mod measurements;
 pub mod origin;
 pub mod rates;
 pub mod ratio;
@@ -9,3 +10,4 @@ pub mod report;
 pub mod result_line;
 pub mod saved;
 pub mod spread;
+pub mod table;

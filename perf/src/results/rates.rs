@@ -5,10 +5,12 @@ use std::io::Write;
 
 use anyhow::Result;
 
+use super::measurements::or_dash;
 use super::ratio::RATIO_NOTE;
 use super::report::{OWN_NAME, Report};
 use super::result_line::{RATE_MAX, ResultLine};
 use super::saved::{self, Load};
+use super::table::Table;
 
 /// A program keeps up while a quorum answers this share of the proposals,
 pub(crate) const ANSWERED_MIN: f64 = 0.95;
@@ -37,7 +39,7 @@ pub fn print_table(out: &mut impl Write, reports: &[Report]) -> Result<()> {
     let loads = saved::by_load(reports);
     let programs = programs(&loads);
     for (title, cell) in blocks {
-        print_block(out, title, &loads, (&programs, 16), |load, program| cell(load.runs(program)))?;
+        print_block(out, title, &loads, &programs, |load, program| cell(load.runs(program)))?;
     }
     let [OWN_NAME, others @ ..] = &programs[..] else { return Ok(()) };
     if others.is_empty() {
@@ -49,8 +51,8 @@ pub fn print_table(out: &mut impl Write, reports: &[Report]) -> Result<()> {
         ("acked, raftring / this", |r| Some(r.proposals?.proposals_per_s)),
     ];
     for (title, figure) in ratios {
-        print_block(out, title, &loads, (others, 27), |load, program| {
-            saved::show_ratio(load.runs(OWN_NAME), load.runs(program), figure)
+        print_block(out, title, &loads, others, |load, program| {
+            or_dash(saved::ratio(load.runs(OWN_NAME), load.runs(program), figure))
         })?;
     }
     Ok(writeln!(out, "{RATIO_NOTE}")?)
@@ -64,17 +66,15 @@ pub fn print_bounds(out: &mut impl Write, reports: &[Report]) -> Result<()> {
     Ok(())
 }
 
-/// Prints a row for each load, and a column of at least `width` for each of `programs`.
+/// Prints a row for each load, and a column for each of `programs`.
 fn print_block(
     out: &mut impl Write,
     title: &str,
     loads: &[Load<'_>],
-    (programs, width): (&[&str], usize),
+    programs: &[&str],
     cell: impl Fn(&Load<'_>, &str) -> String,
 ) -> Result<()> {
-    let width = |program: &str| program.len().max(width) + 2;
-    let head: String = programs.iter().map(|name| format!("{name:>0$}", width(name))).collect();
-    writeln!(out, "\n{title:<26}{head}")?;
+    let mut table = Table::new(title, programs);
     for load in loads {
         let runs = &load.programs[0].1;
         let Some(rate) = saved::median(runs, |r| Some(r.proposals?.rate)) else { continue };
@@ -82,10 +82,9 @@ fn print_block(
         let first = &runs[0].result;
         let followers = if first.followers == 1 { "follower" } else { "followers" };
         let name = format!("{} {followers}, {rate}", first.followers);
-        let cells = programs.iter().map(|name| format!("{:>1$}", cell(load, name), width(name)));
-        writeln!(out, "{name:<26}{}", cells.collect::<String>())?;
+        table.push(name, programs.iter().map(|program| cell(load, program)));
     }
-    Ok(())
+    Ok(writeln!(out, "\n{table}")?)
 }
 
 /// Prints the knee of each program, for each number of followers that has several rates.
@@ -154,7 +153,7 @@ fn programs<'a>(loads: &'a [Load<'_>]) -> Vec<&'a str> {
 }
 
 fn cell(runs: &[&Report], digits: usize, figure: fn(&ResultLine) -> Option<f64>) -> String {
-    saved::median(runs, figure).map_or_else(|| "-".to_owned(), |median| format!("{median:.digits$}"))
+    or_dash(saved::median(runs, figure).map(|median| format!("{median:.digits$}")))
 }
 
 #[cfg(test)]

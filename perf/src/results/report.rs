@@ -325,9 +325,9 @@ impl AnswersReport {
     }
 }
 
-/// Writes the reports as a JSON array.
-pub fn write_json(reports: &[Report], path: &Path) -> Result<()> {
-    let mut json = serde_json::to_vec_pretty(reports)?;
+/// Writes reports or measurements as a JSON array.
+pub fn write_json(results: &[impl Serialize], path: &Path) -> Result<()> {
+    let mut json = serde_json::to_vec_pretty(results)?;
     json.push(b'\n');
     write(path, &json)
 }

@@ -213,33 +213,31 @@ pub fn median(runs: &[&Report], figure: impl Fn(&ResultLine) -> Option<f64>) -> 
     Some(spread(runs, figure)?.median)
 }
 
-/// The figure of `own` divided by that of `other` in each round.
-///
-/// Runs that do not record their round are paired in order. If their numbers differ, the pairs are unknown and there is no ratio.
+/// A figure of each run that has it, with the number of its round. Runs that do not record their round count in order.
+pub fn rounds(runs: &[&Report], figure: impl Fn(&ResultLine) -> Option<f64>) -> Vec<(usize, f64)> {
+    let numbered = (1..).zip(runs).map(|(place, run)| (run.round.unwrap_or(place), run.result.reliable()));
+    numbered.filter_map(|(round, result)| Some((round, figure(&result)?))).collect()
+}
+
+/// False if runs do not record their round, and their numbers differ. Then it is unknown which belong together.
+#[must_use]
+pub fn can_pair(own: &[&Report], other: &[&Report]) -> bool {
+    own.len() == other.len() || own.iter().chain(other).all(|run| run.round.is_some())
+}
+
+/// The figure of `own` divided by that of `other` in each round, if the runs can be paired.
 pub fn ratio(
     own: &[&Report],
     other: &[&Report],
     figure: impl Fn(&ResultLine) -> Option<f64>,
 ) -> Option<Ratio> {
-    if own.len() != other.len() && own.iter().chain(other).any(|run| run.round.is_none()) {
-        return None;
-    }
-    let rounds = |runs: &[&Report]| -> Vec<_> {
-        let numbered =
-            (1..).zip(runs).map(|(place, run)| (run.round.unwrap_or(place), run.result.reliable()));
-        numbered.filter_map(|(round, result)| Some((round, figure(&result)?))).collect()
-    };
-    Ratio::by_round(&rounds(own), &rounds(other))
-}
-
-/// [`ratio`] as text.
-pub fn show_ratio(own: &[&Report], other: &[&Report], figure: impl Fn(&ResultLine) -> Option<f64>) -> String {
-    ratio(own, other, figure).map_or_else(|| "-".to_owned(), |ratio| ratio.to_string())
+    Ratio::by_round(&rounds(own, &figure), &rounds(other, &figure)).filter(|_| can_pair(own, other))
 }
 
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
+    use crate::results::measurements::or_dash;
     use crate::results::result_line::tests::LINE;
 
     /// Runs with these messages per second.
@@ -296,7 +294,7 @@ pub(crate) mod tests {
         let (mut own, mut other) = (runs("a", "push", &[10, 40, 90]), runs("b", "push", &[10, 10]));
         let show = |own: &[Report], other: &[Report]| {
             let [own, other] = [own, other].map(through_lines);
-            show_ratio(&Vec::from_iter(&own), &Vec::from_iter(&other), |r| Some(r.msgs_per_s))
+            or_dash(ratio(&Vec::from_iter(&own), &Vec::from_iter(&other), |r| Some(r.msgs_per_s)))
         };
         assert_eq!(show(&own[..2], &other), "2.50 x [1.00..4.00] unclear");
         assert_eq!(show(&own, &other), "-");

@@ -28,11 +28,11 @@ impl Spread {
     }
 }
 
-/// The median is followed by the range if there are several runs, as in `162 [141..183]`.
+/// The median is followed by the range if the runs differ, as in `162 [141..183]`.
 impl fmt::Display for Spread {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let [median, min, max] = [self.median, self.min, self.max].map(digits);
-        f.pad(&if self.runs > 1 { format!("{median} [{min}..{max}]") } else { median })
+        f.pad(&if self.min < self.max { format!("{median} [{min}..{max}]") } else { median })
     }
 }
 

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use raftring_engines::latency::percentiles_us;
-use raftring_engines::table::Figures;
+use raftring_engines::rounds::Figures;
 use raftring_perf::clock::cpu_ns;
 
 use super::Node;

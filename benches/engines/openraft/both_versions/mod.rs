@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use raftring::{Config, Cores, CoresConfig, Listen, Transport};
-use raftring_engines::table::Figures;
+use raftring_engines::rounds::Figures;
 use tokio::runtime::Runtime;
 
 use super::memory::{Counter, Log};

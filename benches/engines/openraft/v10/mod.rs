@@ -15,7 +15,7 @@ use anyhow::Result;
 use both_versions::{config, measure};
 pub(crate) use both_versions::{on_raftring, on_tonic};
 use memory::{Counter, Log, Types};
-use raftring_engines::table::Figures;
+use raftring_engines::rounds::Figures;
 use raftring_openraft::Network;
 
 use crate::Plan;

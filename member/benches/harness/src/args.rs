@@ -1,8 +1,8 @@
 //! The flags of `perf/run.sh member`.
 
-use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
+use std::{env, fmt};
 
 use anyhow::{Result, bail};
 use clap::Args;
@@ -15,7 +15,10 @@ pub(super) const OWN: &str = "member";
 pub(super) const FLOOR: &str = "floor";
 
 /// Beside [`OWN`], the only system with shards.
-const DRAGONBOAT: &str = "dragonboat";
+pub(super) const DRAGONBOAT: &str = "dragonboat";
+
+/// hashicorp/raft.
+pub(super) const HASHICORP: &str = "hashicorp";
 
 /// The limit of raftring-member.
 pub(super) const SHARDS_MAX: u64 = 1024;
@@ -44,12 +47,9 @@ pub struct MemberArgs {
     /// kills), and disk (bytes written, with states in files). The default is idle,1x256,4096x16,fill,4096x256,restart,kill,disk.
     #[arg(long, value_delimiter = ',', value_parser = step)]
     loads: Vec<Step>,
-    /// Only these of member, dragonboat, hashicorp, floor and the commits of --commit.
+    /// Only these of member, dragonboat, hashicorp and floor.
     #[arg(long, value_delimiter = ',')]
-    systems: Vec<String>,
-    /// Also measure the raftring-member of this commit, such as 03b039b. `perf/run.sh` builds it.
-    #[arg(long, value_delimiter = ',')]
-    commit: Vec<String>,
+    pub(super) systems: Vec<String>,
     /// Each round starts new clusters, and runs every load on every system. [default: 5]
     #[arg(long, value_parser = RangedU64ValueParser::<usize>::new().range(1..))]
     rounds: Option<usize>,
@@ -60,14 +60,11 @@ pub struct MemberArgs {
     #[arg(long)]
     quick: bool,
     /// Where the data directories are created: on the disk to measure.
-    #[arg(long, default_value = ".")]
+    #[arg(long, default_value_os_t = env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| ".".into()).into())]
     pub(super) dir: PathBuf,
-    /// NAME=PATH of a system and its program. `perf/run.sh` passes these.
+    /// NAME=PATH of a system and its program, for a run without `perf/run.sh`.
     #[arg(long = "program", hide = true, value_parser = system)]
-    programs: Vec<System>,
-    /// The profile with which `perf/run.sh` has built the programs.
-    #[arg(long, hide = true, default_value = "")]
-    pub(super) build: String,
+    pub(super) programs: Vec<System>,
 }
 
 /// Calls that one thread in the leader's process keeps open.
@@ -93,10 +90,9 @@ pub(super) enum Step {
 
 #[derive(Clone, Debug)]
 pub(super) struct System {
+    /// It is also the program's first argument.
     pub(super) name: String,
     pub(super) program: PathBuf,
-    /// The program's first argument: the name, or [`OWN`] for a commit.
-    pub(super) kind: String,
 }
 
 impl MemberArgs {
@@ -175,20 +171,16 @@ impl MemberArgs {
     /// The selected systems in the order of the table.
     pub(super) fn systems(&self) -> Result<Vec<System>> {
         let mut all = self.programs.clone();
-        for commit in all.iter_mut().filter(|system| self.commit.contains(&system.name)) {
-            commit.kind = OWN.to_owned();
-        }
-        all.retain(|system| self.shards.is_empty() || [OWN, DRAGONBOAT].contains(&system.kind.as_str()));
-        all.sort_by_key(|system| (system.name != OWN, system.kind != OWN, system.name == FLOOR));
+        all.retain(|system| self.shards.is_empty() || [OWN, DRAGONBOAT].contains(&system.name.as_str()));
+        all.sort_by_key(|system| (system.name != OWN, system.name == FLOOR));
         let names: Vec<_> = all.iter().map(|system| system.name.clone()).collect();
         if names.is_empty() {
             bail!("there is no program to measure: run `perf/run.sh member`, which builds them");
         }
-        if let Some(name) = self.systems.iter().chain(&self.commit).find(|name| !names.contains(name)) {
+        if let Some(name) = self.systems.iter().find(|name| !names.contains(name)) {
             bail!("there is no program for {name}: choose from {}", names.join(", "));
         }
-        let is_selected =
-            |name| self.systems.is_empty() || self.systems.contains(name) || self.commit.contains(name);
+        let is_selected = |name| self.systems.is_empty() || self.systems.contains(name);
         Ok(all.iter().filter(|system| is_selected(&system.name)).cloned().collect())
     }
 }
@@ -259,5 +251,5 @@ fn load(text: &str) -> Result<Load, String> {
 
 fn system(text: &str) -> Result<System, String> {
     let (name, program) = text.split_once('=').ok_or("write NAME=PATH")?;
-    Ok(System { name: name.to_owned(), program: program.into(), kind: name.to_owned() })
+    Ok(System { name: name.to_owned(), program: program.into() })
 }

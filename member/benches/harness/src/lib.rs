@@ -5,6 +5,7 @@
 //! | module | role |
 //! |---|---|
 //! | `cluster`, `usage` | the harness: starts processes, asks them, waits, and samples their usage |
+//! | `programs` | builds what is measured |
 //! | `replicated` | measurements of a cluster in which each process has every replica |
 //! | this one, `shards` | the rounds of `perf/run.sh member`, without and with `--shards` |
 //! | [`spread`] | the scenarios of `perf/run.sh spread` |
@@ -14,10 +15,11 @@
 
 mod args;
 mod cluster;
+mod programs;
 mod replicated;
+mod runs;
 mod shards;
 pub mod spread;
-mod table;
 mod usage;
 
 use std::collections::BTreeMap;
@@ -27,14 +29,14 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 
 pub use self::args::MemberArgs;
-use self::args::{FLOOR, Load, System};
+use self::args::{FLOOR, HASHICORP, Load, System};
 use self::replicated::{Leaders, ReplicatedCluster};
-use self::table::{Case, Run};
+use self::runs::{Case, Run};
+use raftring_perf::checkout::Checkout;
 use raftring_perf::machine::Machine;
 use raftring_perf::measure::scratch::Scratch;
 use raftring_perf::output::Output;
 use raftring_perf::progress::Progress;
-use raftring_perf::results::origin::Origin;
 use raftring_perf::results::ratio::RATIO_NOTE;
 use raftring_perf::{affinity, signals};
 
@@ -47,8 +49,7 @@ pub enum Command {
     Spread(spread::SpreadArgs),
 }
 
-/// hashicorp/raft, and why it has no rows of reads.
-const HASHICORP: &str = "hashicorp";
+/// Why hashicorp/raft has no rows of reads.
 const NO_READ_INDEX: &str =
     "hashicorp/raft has no figure for reads: its VerifyLeader is weaker than ReadIndex.";
 
@@ -59,10 +60,13 @@ const TMPFS_MAGIC: rustix::fs::FsWord = 0x0102_1994;
 ///
 /// # Errors
 /// If a cluster does not start, after the table of the runs so far. A failed run does not stop the others, and is an error at the end.
-pub fn run(args: &MemberArgs, progress: &Progress) -> Result<()> {
+pub fn run(mut args: MemberArgs, progress: &Progress) -> Result<()> {
     args.check()?;
+    if let Some(checkout) = Checkout::of_script()? {
+        args.programs = programs::build_systems(&checkout, &args.systems)?;
+    }
     let run = if args.shards.is_empty() { run_without_shards } else { shards::run };
-    signals::deferring(|| run(args, progress))
+    signals::deferring(|| run(&args, progress))
 }
 
 fn run_without_shards(args: &MemberArgs, progress: &Progress) -> Result<()> {
@@ -75,7 +79,7 @@ fn run_without_shards(args: &MemberArgs, progress: &Progress) -> Result<()> {
         for of_size in cases.chunk_by(|a, b| a.members == b.members) {
             for round in 0..args.rounds() {
                 let start = |system: &System| {
-                    let dir = scratch.path().join(system.name.replace('/', "-"));
+                    let dir = scratch.path().join(&system.name);
                     anyhow::Ok((
                         system.name.clone(),
                         ReplicatedCluster::start(system, of_size[0].members, None, dir)?,
@@ -98,7 +102,7 @@ fn run_without_shards(args: &MemberArgs, progress: &Progress) -> Result<()> {
                     match outcome {
                         Ok(run) => {
                             let run = Run { round: round + 1, ..run };
-                            table::print_result(&mut out, case, run)?;
+                            runs::print_result(&mut out, case, run)?;
                             runs.push((case, run));
                         }
                         Err(error) => {
@@ -119,7 +123,7 @@ fn run_without_shards(args: &MemberArgs, progress: &Progress) -> Result<()> {
     if runs.is_empty() && outcome.is_err() {
         return outcome;
     }
-    table::print(&mut out, &cases, &runs)?;
+    runs::print(&mut out, &cases, &runs)?;
     if cases.iter().any(|case| case.load.size.is_none()) && systems.iter().any(|it| it.name == HASHICORP) {
         writeln!(out, "{NO_READ_INDEX}")?;
     }
@@ -143,7 +147,7 @@ fn print_origin<'a>(
     cores: &[usize],
     mut abouts: impl Iterator<Item = &'a String>,
 ) -> io::Result<()> {
-    let origin = Origin { build: args.build.clone(), ..Machine::watch(cores).origin(None) };
+    let origin = Machine::watch(cores).origin(None);
     writeln!(out, "{RATIO_NOTE}")?;
     writeln!(out, "Rounds: {} of {:?}, interleaved. {}", args.rounds(), args.duration(), origin.machine())?;
     writeln!(out, "{}", origin.software())?;

@@ -1,4 +1,4 @@
-//! `raftring-member-perf`: see `member/benches/commands.sh`.
+//! `raftring-member-perf`: raftring-perf builds and starts it for the commands `member` and `spread`.
 
 use std::process::ExitCode;
 
@@ -21,7 +21,7 @@ fn main() -> ExitCode {
 fn run(command: Command) -> Result<()> {
     signals::end_process_1()?;
     match command {
-        Command::Member(args) => raftring_member_perf::run(&args, &Progress::to_terminal()),
-        Command::Spread(args) => spread::run(&args),
+        Command::Member(args) => raftring_member_perf::run(args, &Progress::to_terminal()),
+        Command::Spread(args) => spread::run(args),
     }
 }

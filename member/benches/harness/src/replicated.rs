@@ -23,7 +23,7 @@ use anyhow::Result;
 
 use super::args::{Load, System};
 use super::cluster::{Cluster, Response, Settings, is_even};
-use super::table::Run;
+use super::runs::Run;
 use super::usage::{self, Usage};
 use raftring_perf::compare::repeat::{STOLEN_PART_MAX, stolen};
 use raftring_perf::machine::{Machine, cpu_ns_of};
@@ -73,7 +73,7 @@ impl ReplicatedCluster {
     ) -> Result<Self> {
         let settings = if shards.is_some() { WITH_SHARDS } else { WITHOUT_SHARDS };
         let cluster = Cluster::new(&system.program, members, dir, settings)?;
-        let mut started = Self { cluster, kind: system.kind.clone(), members, shards, victim: 0 };
+        let mut started = Self { cluster, kind: system.name.clone(), members, shards, victim: 0 };
         started.start_all()?;
         Ok(started)
     }

@@ -46,7 +46,7 @@ fn systems_are_interleaved_and_compared_and_failures_are_reported() {
     fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).expect("its own file");
     let run = |flags: &str| {
         let mut command = Command::new(env!("CARGO_BIN_EXE_raftring-member-perf"));
-        command.arg("member").args(flags.split(' ')).current_dir(&dir);
+        command.args(["member", "--dir=."]).args(flags.split(' ')).current_dir(&dir);
         let systems = ["floor", "slow", "broken", "hashicorp", "member"];
         command.args(systems.map(|name| format!("--program={name}=program")));
         let output = command.output().expect("it starts");
@@ -64,11 +64,11 @@ fn systems_are_interleaved_and_compared_and_failures_are_reported() {
     assert_eq!(order.join(" "), "member slow floor member slow slow member floor slow member");
     for expected in [
         "RESULT impl=slow mode=write members=3 in_flight=4 size=1024 round=2 calls_per_s=400 p50_us=1500.0 p99_us=20000.0 ",
-        "3 members, 4 x 1 KiB writes/s",
-        "\n member 800 [800..800] ",
-        "\n slow 200 [200..200] ",
-        " 1.50 ~20.0 2 ",
-        " 2.00 x [2.00..2.00] unclear\n",
+        "== 3 members, 4 x 1 KiB\n writes/s cpu us p50 ms\nmember 800 ",
+        "\nmember / slow 2.00 x [2.00..2.00] unclear 1.00 x [1.00..1.00] unclear\n",
+        "== 3 members, 2 x read\n member slow member / slow\nreads/s 400 200 2.00 x ",
+        "\np50 ms 1.50 1.50 ",
+        "\nslow: 2 snapshots at the leader, ",
         "\nslow with 3 members\n",
     ] {
         assert!(text.contains(expected), "{expected}: {text}");
@@ -88,7 +88,7 @@ fn systems_are_interleaved_and_compared_and_failures_are_reported() {
     assert!(text.contains("RESULT impl=broken mode=read members=5"), "{text}");
 
     let (is_ok, text) = run("--members 3 --loads 1x16 --rounds 2 --program=once=program --systems once");
-    assert!(!is_ok && text.contains("\n once 200 [200..200] "), "{text}");
+    assert!(!is_ok && text.contains("\n once\nwrites/s 200\n"), "{text}");
     assert!(text.contains("once does not start: member 1 (pid "), "{text}");
     assert!(text.ends_with(") has exited (signal: 9 (SIGKILL))\n"), "{text}");
 
@@ -100,7 +100,9 @@ fn systems_are_interleaved_and_compared_and_failures_are_reported() {
         " shards=6 steal_percent=",
         "RESULT impl=member mode=restart members=3 shards=6 round=1 restart_s=",
         "RESULT impl=member mode=kill members=3 shards=6 round=3 pause_ms=",
-        "per shard, ms median [min..max] runs member/this\n member 1.50 [1.50..1.50] 1\n",
+        "== 3 members, 6 x 16 B\n member\nwrites/s 600\n",
+        "== other figures\n member\nrestart until every shard has taken a write, s ",
+        "\npause after kill -9, ms ",
     ] {
         assert!(text.contains(expected), "{expected}: {text}");
     }
@@ -125,7 +127,7 @@ fn systems_are_interleaved_and_compared_and_failures_are_reported() {
     }
 
     let mut interrupted = Command::new(env!("CARGO_BIN_EXE_raftring-member-perf"));
-    interrupted.args(["member", "--quick", "--program=interrupts=program"]).current_dir(&dir);
+    interrupted.args(["member", "--dir=.", "--quick", "--program=interrupts=program"]).current_dir(&dir);
     let output = interrupted.output().expect("it starts");
     assert!(output.status.signal() == Some(Signal::INT.as_raw()) && output.stdout.is_empty(), "{output:?}");
 

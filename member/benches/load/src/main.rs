@@ -6,9 +6,7 @@
 mod floor;
 mod member;
 mod meter;
-#[cfg(feature = "shards")]
 mod shards;
-#[cfg(feature = "spread")]
 mod spread;
 
 use std::error::Error;
@@ -16,7 +14,7 @@ use std::{env, io};
 
 use raftring_member::Config;
 
-/// The other benchmarks use this allocator too. So does a build with an earlier commit.
+/// The other benchmarks use this allocator too.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -31,11 +29,9 @@ fn main() -> Outcome {
     match &arguments[..] {
         ["floor", number, addresses @ ..] => floor::run(number.parse()?, addresses),
         ["member", number, addresses @ ..] => member::run(initial_member(number, addresses)?),
-        #[cfg(feature = "shards")]
         ["shards", kind, count, number, addresses @ ..] => {
             shards::run(kind, count.parse()?, initial_member(number, addresses)?)
         }
-        #[cfg(feature = "spread")]
         ["spread", count, state_bytes, replace_after, writer, address, members @ ..] => {
             let mut config = config(address, members);
             if *replace_after != "default" {

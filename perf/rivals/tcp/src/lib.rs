@@ -66,8 +66,6 @@ pub struct Tcp {
     pub name: &'static str,
     /// Whether it can encrypt its connections.
     pub has_tls: bool,
-    /// Whether it can use io_uring. Every runtime can use epoll.
-    pub has_io_uring: bool,
     /// Whether its idle threads can poll.
     pub can_spin: bool,
     /// How it encodes messages.
@@ -85,8 +83,6 @@ pub struct Share {
     pub load: Option<(Load, Arc<Member>)>,
     /// The certificate, if connections are encrypted.
     pub tls: Option<Tls>,
-    /// The I/O driver of the runtime.
-    pub driver: Driver,
     /// How long an idle thread may poll before it sleeps.
     pub poll_time: Option<Duration>,
     /// The load measures the highest rate, and no latency.
@@ -119,7 +115,7 @@ impl Player for Tcp {
     fn play(&self, plan: &Plan, meter: &Arc<Meter>, watch: &mut dyn FnMut()) -> Result<()> {
         ensure!(!plan.tls || self.has_tls, "{} has no TLS: leave --tls out", self.name);
         ensure!(
-            plan.driver != Driver::IoUring || self.has_io_uring,
+            plan.driver != Driver::IoUring,
             "{} has no io_uring: give --driver epoll, or leave it out",
             self.name
         );
@@ -130,8 +126,7 @@ impl Player for Tcp {
         remotes.start(self.name, plan, 0, tls.as_ref().map(certificate::read).transpose()?)?;
         remotes.follow_meter(meter);
         let (poll_time, is_saturated) = (poll_time(plan.spin), plan.is_batched());
-        let share =
-            |_| Share { tls: tls.clone(), driver: plan.driver, poll_time, is_saturated, ..Share::default() };
+        let share = |_| Share { tls: tls.clone(), poll_time, is_saturated, ..Share::default() };
         let mut shares: Vec<Share> = plan.cores.iter().map(share).collect();
         let leader = Arc::new(Member::new(0, plan, meter, self.codec));
         let mut members = vec![Arc::clone(&leader)];

@@ -62,7 +62,6 @@ pub(crate) fn follow(tcp: Tcp, run: &Run, place: Place) -> Result<Stop> {
     let tls = run.certificate.as_ref().map(|pem| certificate::save(files.path(), pem)).transpose()?;
     let share = |_| Share {
         tls: tls.clone(),
-        driver: place.driver,
         poll_time: poll_time(place.spin),
         is_saturated: run.is_batched,
         ..Share::default()

@@ -36,7 +36,6 @@ fn allocations(send: Sending, receive: plan::Receive) -> [u64; 2] {
         cores: vec![0],
         proposals_per_call: plan::PROPOSALS_PER_CALL,
         leader_cores: 1,
-        black_hole: false,
         send,
         receive,
     };

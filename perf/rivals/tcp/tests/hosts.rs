@@ -27,7 +27,7 @@ fn every_program_has_followers_on_other_hosts() {
     let programs = Path::new(env!("CARGO_BIN_EXE_tcp-tuned")).parent().expect("it is in a directory");
     let results = Path::new(env!("CARGO_TARGET_TMPDIR")).join("hosts");
     for (rivals, load) in [
-        (&["tcp-tokio", "tcp-tuned", "tcp-monoio"][..], "load --rate max --window 16"),
+        (&["tcp-tokio", "tcp-tuned"][..], "load --rate max --window 16"),
         (&["tcp-tokio"], "push --tls --host thread"),
     ] {
         let mut compare = isolated(SCRIPT);

@@ -1,17 +1,12 @@
 //! Whole runs of all programs: every message arrives, and the figures fit the flags.
 
-use std::fs;
-use std::io::{BufRead, BufReader};
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::time::Instant;
 
 use raftring_perf::result_line::ResultLine;
 
-const PROGRAMS: [(&str, &str); 3] = [
-    ("tcp-tuned", env!("CARGO_BIN_EXE_tcp-tuned")),
-    ("tcp-tokio", env!("CARGO_BIN_EXE_tcp-tokio")),
-    ("tcp-monoio", env!("CARGO_BIN_EXE_tcp-monoio")),
-];
+const PROGRAMS: [(&str, &str); 2] =
+    [("tcp-tuned", env!("CARGO_BIN_EXE_tcp-tuned")), ("tcp-tokio", env!("CARGO_BIN_EXE_tcp-tokio"))];
 
 /// Runs all programs, until each has moved something: nothing flows while others have the processors, or before the
 /// handshakes of TLS are done. So each run is twice as long as the last one.
@@ -109,35 +104,18 @@ fn each_proposal_that_is_due_is_answered_or_counted_as_dropped() {
 
 #[test]
 fn a_flag_that_cannot_be_honoured_is_refused() {
-    let [_, (_, tokio), (_, monoio)] = PROGRAMS;
+    let [(_, tuned), (_, tokio)] = PROGRAMS;
     for (path, flag, cure) in [
         (tokio, "--spin=50us", "give --spin never"),
-        (monoio, "--spin=adaptive", "give --spin never"),
+        (tokio, "--spin=adaptive", "give --spin never"),
         (tokio, "--driver=io_uring", "give --driver epoll"),
-        (monoio, "--tls", "leave --tls out"),
+        (tuned, "--tls", "leave --tls out"),
     ] {
         let output = Command::new(path).args(["push", flag]).output().expect("it starts");
         let errors = String::from_utf8_lossy(&output.stderr);
         assert!(!output.status.success() && errors.contains(cure), "{path} {flag}: {errors}");
     }
     run("push --followers 1 --spin 0 --driver epoll");
-}
-
-#[test]
-fn monoio_uses_epoll_when_asked() {
-    let flags = "load --rate 100 --driver epoll --interval 10ms --warmup 0 --duration 600s --cores 0";
-    let mut child =
-        Command::new(PROGRAMS[1].1).args(flags.split(' ')).stdout(Stdio::piped()).spawn().expect("it starts");
-    let directory = format!("/proc/{}/fd", child.id());
-    let driver = || {
-        let files = fs::read_dir(&directory).ok()?.flatten().flat_map(|file| fs::read_link(file.path()));
-        let mut names = files.map(|file| file.display().to_string());
-        names.find(|name| name.contains("[eventpoll]") || name.contains("[io_uring]"))
-    };
-    // It prints a line for each interval, and has its runtime after one of them.
-    let found = BufReader::new(child.stdout.take().expect("it is piped")).lines().find_map(|_| driver());
-    child.kill().and_then(|()| child.wait()).expect("it is a child");
-    assert_eq!(found.as_deref(), Some("anon_inode:[eventpoll]"));
 }
 
 #[test]

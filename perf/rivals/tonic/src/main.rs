@@ -10,7 +10,6 @@ fn main() -> ExitCode {
     rival::main(&Tcp {
         name: "tonic",
         has_tls: false,
-        has_io_uring: false,
         can_spin: false,
         codec: Codec::Prost,
         serve: raftring_perf_tonic::serve,

@@ -6,7 +6,6 @@ use std::collections::BTreeSet;
 
 use rustix::process::{Resource, getrlimit};
 
-use super::child;
 use super::page::plot::{self, TIME};
 use super::suite::{Case, SATURATING_RATE};
 use super::sweep::{self, BUSY, IDLE, SHARE};
@@ -15,12 +14,8 @@ use crate::results::ratio::digits;
 use crate::results::report::{OWN_NAME, Report};
 use crate::results::result_line::ResultLine;
 use crate::results::saved::{self, Load};
-
-/// The default baseline.
-const PLAIN_TCP: &str = "tcp-tokio";
-
-/// The second default baseline.
-const TUNED_TCP: &str = "tcp-tuned";
+use crate::results::table::Table;
+use crate::rivals::{self, PLAIN_TCP, TUNED_TCP, title};
 
 /// The screen has room for so many baselines.
 const BASELINES_MAX: usize = 2;
@@ -35,14 +30,14 @@ const MANY: usize = 63;
 const SAMPLES_MIN: f64 = 2_000.0;
 const LATENCY_SECONDS: (f64, f64) = (1.5, 10.0);
 
-const OWNED: &str = "--send owned --receive owned";
+pub(crate) const OWNED: &str = "--send owned --receive owned";
 
 /// The only load that needs more than the common limit of 1,024 file descriptors, and a limit that is enough.
 const CONCURRENT_RTT: &str = "rtt --followers 128";
 const CONCURRENT_RTT_DESCRIPTORS: u64 = 2048;
 
-const BULK: &str = "push --followers 16 --entry-size 1024 --entries-per-message 16";
-const BULK_RATE: &str = "--rate 2000 --burst 8";
+pub(crate) const BULK: &str = "push --followers 16 --entry-size 1024 --entries-per-message 16";
+pub(crate) const BULK_RATE: &str = "--rate 2000 --burst 8";
 
 /// The unit of a figure, and its value. More is better unless it is a [`TIME`].
 type Figure = (&'static str, fn(&ResultLine) -> Option<f64>);
@@ -69,7 +64,7 @@ fn first_questions() -> [(String, Vec<Question>); 2] {
         [(format!("p50, {count} followers, {state}"), load.clone(), P50), (P99_LABEL.to_owned(), load, P99)]
     };
     let mut rates = points(&FOLLOWERS, SATURATING_RATE, PROPOSALS);
-    rates.push((format!("{MANY} followers, owned messages"), owned(MANY), PROPOSALS));
+    rates.push((format!("{MANY} followers, owned"), owned(MANY), PROPOSALS));
     [
         (LATENCY_TITLE.to_owned(), latencies.into_iter().flat_map(percentiles).collect()),
         (RATE_TITLE.to_owned(), rates),
@@ -170,16 +165,6 @@ pub fn floor(cores: usize) -> String {
     format!("floor --wait {}", if cores > 1 { "spin" } else { "park" })
 }
 
-/// The name of a program for readers.
-#[must_use]
-pub fn title(program: &str) -> &str {
-    match program {
-        PLAIN_TCP => "plain TCP",
-        TUNED_TCP => "tuned TCP",
-        other => other,
-    }
-}
-
 /// Rows under a title.
 pub struct Block {
     /// What the rows have in common.
@@ -211,9 +196,9 @@ impl<'a> Summary<'a> {
     /// `rivals` are in the order of the command line.
     #[must_use]
     pub fn new(reports: &'a [Report], rivals: &[&'a str]) -> Self {
-        let paced_by = child::baseline(rivals);
+        let paced_by = rivals::pacer(rivals);
         let mut baselines = rivals.to_vec();
-        baselines.sort_by_key(|name| (*name != paced_by, *name == child::RAFTHTTP));
+        baselines.sort_by_key(|name| (*name != paced_by, !rivals::has_load(name)));
         baselines.truncate(BASELINES_MAX);
         Self {
             loads: saved::by_load(reports),
@@ -234,9 +219,21 @@ impl<'a> Summary<'a> {
         (!sweep::points(&summary.loads, OWN_NAME, sweep::HIGHEST_RATE).is_empty()).then_some(summary)
     }
 
-    /// The titles of the columns.
+    /// All blocks as a table. `cells` chooses the columns.
     #[must_use]
-    pub fn head(&self) -> Row {
+    pub fn table(&self, corner: &str, cells: fn(Row) -> Vec<String>) -> Table {
+        let mut table = Table::new(corner, cells(self.head()));
+        for block in self.blocks() {
+            table.push_heading(block.title);
+            for row in block.rows {
+                table.push(row.label.clone(), cells(row));
+            }
+        }
+        table
+    }
+
+    /// The titles of the columns.
+    fn head(&self) -> Row {
         Row {
             label: String::new(),
             cells: self.programs.iter().map(|program| [title(program), "CPU"].map(str::to_owned)).collect(),
@@ -470,8 +467,8 @@ pub(crate) mod tests {
             let summary = Summary::new(&[], rivals);
             (summary.programs.get(1).copied(), summary.paced_by)
         };
-        assert_eq!(of(&[child::RAFTHTTP, "tonic", PLAIN_TCP]), (Some("tonic"), "tonic"));
-        assert_eq!(of(&[child::RAFTHTTP]), (Some(child::RAFTHTTP), OWN_NAME));
+        assert_eq!(of(&[rivals::RAFTHTTP, "tonic", PLAIN_TCP]), (Some("tonic"), "tonic"));
+        assert_eq!(of(&[rivals::RAFTHTTP]), (Some(rivals::RAFTHTTP), OWN_NAME));
         assert_eq!(of(&[]), (None, OWN_NAME));
         assert!(Summary::of_saved(&measured(OWN_NAME, "push", &[1])).is_none());
     }

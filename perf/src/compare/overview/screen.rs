@@ -4,16 +4,16 @@ use std::io::Write;
 
 use anyhow::Result;
 
-use super::{Row, Summary, title};
+use super::{Row, Summary};
 use crate::results::report::Report;
 use crate::results::{histogram, saved};
+use crate::rivals::title;
 
 const COLUMNS: usize = 100;
 
-/// The least width of the table's labels, of its figures, and of its ratios.
-const LABEL: usize = 32;
+/// The first figures are printed line by line, so their labels and cells have room for those of all later rows.
+const LABEL: usize = 30;
 const CELL: usize = 9;
-const RATIO: usize = 18;
 
 /// Prints where the results are from, and whether they were disturbed.
 pub fn print_origin(out: &mut impl Write, reports: &[Report]) -> Result<()> {
@@ -25,7 +25,8 @@ pub fn print(out: &mut impl Write, summary: &Summary<'_>) -> Result<()> {
     if summary.blocks().is_empty() {
         return Ok(());
     }
-    writeln!(out, "\n{}\n", table(summary, true).join("\n"))?;
+    let cells = |row: Row| row.cells.into_iter().map(|[median, _]| median).chain(row.verdicts).collect();
+    writeln!(out, "\n{}\n", summary.table("", cells))?;
     let (heading, runs) = summary.histogram();
     let columns = Vec::from_iter(summary.programs.iter().map(|program| title(program)).zip(runs));
     histogram::print(out, &heading, &columns)?;
@@ -36,34 +37,21 @@ pub fn print(out: &mut impl Write, summary: &Summary<'_>) -> Result<()> {
 /// The table of the first round so far, to be shown while the others run.
 #[must_use]
 pub fn first_figures(summary: &Summary<'_>) -> Vec<String> {
-    table(summary, false)
-}
-
-fn table(summary: &Summary<'_>, is_final: bool) -> Vec<String> {
-    let head = summary.head();
-    let line = |label: &str, row: &Row| {
-        let mut line = format!("{label:<LABEL$}");
-        for ([median, _], [title, _]) in row.cells.iter().zip(&head.cells) {
-            line += &format!(" {median:>0$}", title.len().max(CELL));
-        }
-        line.extend(row.verdicts.iter().filter(|_| is_final).map(|verdict| format!(" {verdict:>RATIO$}")));
-        line
-    };
-    let mut lines = vec![line(if is_final { "" } else { "First round" }, &head)];
-    for block in summary.blocks() {
-        lines.push(block.title);
-        lines.extend(block.rows.iter().map(|row| line(&format!("  {}", row.label), row)));
+    if summary.blocks().is_empty() {
+        return Vec::new();
     }
-    lines
+    let cells = |row: Row| row.cells.iter().map(|[median, _]| format!("{median:>CELL$}")).collect();
+    summary.table(&format!("{:LABEL$}", "First round"), cells).lines()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::compare::overview::loads;
     use crate::compare::overview::tests::overview;
-    use crate::compare::overview::{PLAIN_TCP, TUNED_TCP, loads};
     use crate::results::origin::Origin;
     use crate::results::report::OWN_NAME;
+    use crate::rivals::{PLAIN_TCP, TUNED_TCP};
 
     /// The screen with single spaces, after a check of its size. One more line names `--details` and the page.
     fn screen(reports: &[Report], rivals: &[&str]) -> String {

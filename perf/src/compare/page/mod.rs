@@ -9,9 +9,9 @@ use std::path::Path;
 
 use anyhow::Result;
 
+use super::figures::{self, median_run};
 use super::overview::Summary;
-use super::table::{self, median_run};
-use super::{child, cores, suite, sweep};
+use super::{cores, suite, sweep};
 use crate::cli::ReportArgs;
 use crate::output::{self, Output};
 use crate::results::ratio::RATIO_NOTE;
@@ -19,7 +19,9 @@ use crate::results::report::{self, BUCKETS_PER_DOUBLING, Interval, OWN_NAME, Rep
 use crate::results::result_line::ResultLine;
 use crate::results::saved::{self, Load};
 use crate::results::spread::Spread;
-use plot::{Axis, Bar, Line, Points, TIME, escape};
+use crate::results::table::escape;
+use crate::rivals;
+use plot::{Axis, Bar, Line, Points, TIME};
 
 const STYLE: &str = include_str!("style.css");
 
@@ -95,7 +97,7 @@ fn render(reports: &[Report], title: &str) -> String {
     );
     let hosts: BTreeSet<&str> = reports.iter().filter_map(|run| Some(&*run.origin.as_ref()?.host)).collect();
     let origin = hosts.iter().map(|host| format!("Host: {host}")).chain(saved::origin(reports));
-    let origin = origin.chain(child::notes(reports.iter().map(Report::program)));
+    let origin = origin.chain(rivals::notes(reports.iter().map(Report::program)));
     page += &format!("<p>{}</p>\n", origin.map(|line| escape(&line)).collect::<Vec<_>>().join("<br>"));
     page += &warnings(&saved::missing_runs(reports));
     if let Some(summary) = Summary::of_saved(reports) {
@@ -279,30 +281,14 @@ fn over_time(runs: &[&Report], figure: fn(&Interval) -> Option<f64>) -> Points {
 
 /// The figures and flags of a load, in a table that is folded until it is wanted.
 fn details(load: &Load<'_>) -> String {
-    let baselines = table::baselines(load);
-    let mut html = "<details><summary>Figures and flags</summary><div><table><tr><td></td>".to_owned();
-    let titles = load.programs.iter().map(|(name, _)| name.clone());
-    let titles = titles.chain(baselines.iter().map(|(name, _)| format!("raftring / {name}")));
-    html.extend(titles.map(|title| format!("<th scope=\"col\">{}</th>", escape(&title))));
-    html += "</tr>\n";
-    html += &row("runs", load.programs.iter().map(|(_, runs)| runs.len().to_string()));
-    for (name, figure) in table::FIGURES {
-        let spreads = load.programs.iter().map(|(_, runs)| saved::spread(runs, figure));
-        let spreads = spreads.map(|spread| spread.map_or_else(|| "-".to_owned(), table::show));
-        let ratios = baselines.iter().map(|(_, runs)| table::show_ratio(load, runs, (name, figure)));
-        html += &row(name, spreads.chain(ratios));
-    }
-    html += "</table></div>";
+    let table = figures::of(load).table();
+    let mut html = format!("<details><summary>Figures and flags</summary><div>{}</div>", table.html());
     for (program, runs) in &load.programs {
-        let flags = runs[0].origin.iter().map(|origin| escape(&format!("{program}: {}", origin.flags)));
-        html.extend(flags.map(|flags| format!("<p class=\"note\"><code>{flags}</code></p>")));
+        let flags = runs[0].origin.as_ref().map_or("", |origin| &origin.flags);
+        let note = format!("{program} (runs: {}) {flags}", runs.len());
+        html += &format!("<p class=\"note\"><code>{}</code></p>", escape(&note));
     }
     html + "</details>\n"
-}
-
-fn row(name: &str, cells: impl Iterator<Item = String>) -> String {
-    let cells: String = cells.map(|cell| format!("<td>{cell}</td>")).collect();
-    format!("<tr><th scope=\"row\">{name}</th>{cells}</tr>\n")
 }
 
 /// Plots for each set of loads that differ only in the flag of `family`.
@@ -421,7 +407,7 @@ mod tests {
                 && !page.contains("NaN")
         );
         assert!(page.contains("<code>push</code> by followers"));
-        assert!(page.contains("16500.0 [16000.0..17000.0]"), "{page}");
+        assert!(page.contains("16500 [16000..17000]"), "{page}");
         // Only one load has a histogram and intervals.
         assert_eq!([">Histogram", ">time in s", "<table>"].map(|part| page.matches(part).count()), [1, 2, 3]);
     }
@@ -430,8 +416,9 @@ mod tests {
     fn a_page_of_an_overview_begins_with_its_table_and_plots() {
         let page = render(&crate::compare::overview::tests::overview("<b>"), "overview");
         let (top, _) = page.split_once("<section>").expect("each load has a section");
-        let row = "63 followers, owned messages</th><td>200 k</td><td>3.80 us</td><td>100 k</td><td>3.80 us</td><td>2.00 [";
-        assert!(top.contains(row) && top.contains("<th>&lt;b&gt;</th><th>CPU</th>"), "{top}");
+        let row =
+            "63 followers, owned</th><td>200 k</td><td>3.80 us</td><td>100 k</td><td>3.80 us</td><td>2.00 [";
+        assert!(top.contains(row) && top.contains(">&lt;b&gt;</th><th scope=\"col\">CPU</th>"), "{top}");
         // Three points of two programs in two plots, and a histogram.
         assert_eq!(["<figure", "<circle", " area\""].map(|part| top.matches(part).count()), [3, 12, 2]);
         assert!(!page.contains("<b>") && !page.contains("NaN"));

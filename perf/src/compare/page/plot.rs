@@ -3,6 +3,7 @@
 //! Places across are percentages, so a plot takes any width while its text keeps its size. Labels of axes are in the margins.
 
 pub use crate::quantity::{short, show as value};
+use crate::results::table::escape;
 
 /// The height of a plot of lines, in pixels.
 const HEIGHT: f64 = 180.0;
@@ -21,23 +22,6 @@ const DOTS_MAX: usize = 20;
 
 /// Colours of the style sheet; further programs have the first ones again, with dashes.
 pub const COLOURS: usize = 6;
-
-/// Replaces the characters that have a meaning in HTML.
-#[must_use]
-pub fn escape(text: &str) -> String {
-    let mut escaped = String::with_capacity(text.len());
-    for character in text.chars() {
-        match character {
-            '&' => escaped.push_str("&amp;"),
-            '<' => escaped.push_str("&lt;"),
-            '>' => escaped.push_str("&gt;"),
-            '"' => escaped.push_str("&quot;"),
-            '\'' => escaped.push_str("&#39;"),
-            _ => escaped.push(character),
-        }
-    }
-    escaped
-}
 
 /// The label of an axis of nanoseconds. Its ticks name their units.
 pub const TIME: &str = "ns";

@@ -1,9 +1,11 @@
 //! The top of a page: the table and the histogram of the overview, and the plots of the sweep.
 
-use super::plot::{Axis, Line, TIME, escape};
+use super::plot::{Axis, Line, TIME};
 use super::{Names, draw, histogram, xs, ys};
-use crate::compare::overview::{Row, Summary, title};
+use crate::compare::overview::{Row, Summary};
 use crate::compare::sweep;
+use crate::results::table::escape;
+use crate::rivals::title;
 
 pub(super) fn render(summary: &Summary<'_>, names: &Names) -> String {
     let notes = escape(&summary.notes().join(" "))
@@ -17,24 +19,10 @@ pub(super) fn render(summary: &Summary<'_>, names: &Names) -> String {
 }
 
 fn table(summary: &Summary<'_>) -> String {
-    let cells = |tag: &str, row: &Row| {
-        let texts = row.cells.iter().flatten().chain(&row.verdicts);
-        texts.map(|text| format!("<{tag}>{}</{tag}>", escape(text))).collect::<String>()
-    };
     if summary.blocks().is_empty() {
         return String::new();
     }
-    let head = summary.head();
-    let columns = 1 + 2 * head.cells.len() + head.verdicts.len();
-    let mut html = format!("<table><tr><td></td>{}</tr>\n", cells("th", &head));
-    for block in summary.blocks() {
-        html += &format!("<tr><th colspan=\"{columns}\">{}</th></tr>\n", escape(&block.title));
-        for row in block.rows {
-            let cells = cells("td", &row);
-            html += &format!("<tr><th scope=\"row\">{}</th>{cells}</tr>\n", escape(&row.label));
-        }
-    }
-    html + "</table>"
+    summary.table("", |row: Row| row.cells.into_iter().flatten().chain(row.verdicts).collect()).html()
 }
 
 fn plots(summary: &Summary<'_>, names: &Names) -> String {

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 
 use super::cluster::{Shape, SpreadCluster};
-use super::{MEMBERS_MAX, REPLICAS, SpreadArgs, percentile, print_head};
+use super::{MEMBERS_MAX, REPLICAS, SpreadArgs, percentile, print_head, print_row};
 use crate::args::SHARDS_MAX;
 use crate::usage::{MIB, Usage};
 use raftring_perf::machine::cpu_ns_of;
@@ -35,7 +35,7 @@ pub(super) fn run(args: &SpreadArgs, counts: &[usize], out: &mut Output) -> Resu
     writeln!(out, "\nIdle members with {} replicas each", args.shards(SHARDS_PER_MEMBER) * REPLICAS)?;
     print_head(
         out,
-        "members | member | messages/s | bytes/s | CPU, ms/s | memory, MiB | threads | descriptors",
+        &["members", "member", "messages/s", "bytes/s", "CPU, ms/s", "memory, MiB", "threads", "descriptors"],
     )?;
     counts.iter().try_for_each(|count| measure(args, *count, out))
 }
@@ -71,15 +71,18 @@ fn measure(args: &SpreadArgs, count: usize, out: &mut Output) -> Result<()> {
                 50,
             )
         };
-        writeln!(
+        print_row(
             out,
-            "| {count} | {name} | {} | {} | {:.0} | {} | {} | {} |",
-            rate(|it| it.messages),
-            rate(|it| it.bytes),
-            rate(|it| it.cpu_us) as f64 / 1000.0,
-            level(|it| it.memory / MIB),
-            level(|it| it.threads),
-            level(|it| it.descriptors)
+            &[
+                &count,
+                &name,
+                &rate(|it| it.messages),
+                &rate(|it| it.bytes),
+                &format!("{:.0}", rate(|it| it.cpu_us) as f64 / 1000.0),
+                &level(|it| it.memory / MIB),
+                &level(|it| it.threads),
+                &level(|it| it.descriptors),
+            ],
         )?;
     }
     Ok(())

@@ -9,6 +9,7 @@ mod resize;
 mod soak;
 
 use std::env;
+use std::fmt::Display;
 use std::io::{self, Write};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -17,7 +18,10 @@ use anyhow::Result;
 use clap::builder::RangedU64ValueParser;
 use clap::{Args, Subcommand};
 
+use crate::programs;
+use raftring_perf::checkout::Checkout;
 use raftring_perf::output::Output;
+use raftring_perf::results::table;
 
 /// The load program has the same number.
 const REPLICAS: usize = 3;
@@ -36,7 +40,7 @@ pub struct SpreadArgs {
     /// Where the data directories are created: on the disk to measure.
     #[arg(long, global = true, default_value_os_t = env::temp_dir())]
     dir: PathBuf,
-    /// The load program. `perf/run.sh` passes it.
+    /// The load program, for a run without `perf/run.sh`.
     #[arg(long, hide = true)]
     program: Option<PathBuf>,
 }
@@ -66,7 +70,11 @@ enum Scenario {
 ///
 /// # Errors
 /// If a member exits, a write is lost, or a scenario's own check fails.
-pub fn run(args: &SpreadArgs) -> Result<()> {
+pub fn run(mut args: SpreadArgs) -> Result<()> {
+    if let Some(checkout) = Checkout::of_script()? {
+        args.program = Some(programs::build_load(&checkout)?);
+    }
+    let args = &args;
     let mut out = Output::standard();
     match &args.scenario {
         Some(Scenario::Resize) => resize::run(args, &mut out)?,
@@ -100,6 +108,10 @@ fn percentile<T: Copy + Default + Ord>(values: impl IntoIterator<Item = T>, perc
 }
 
 /// Begins a Markdown table.
-fn print_head(out: &mut Output, columns: &str) -> io::Result<()> {
-    writeln!(out, "\n| {columns} |\n|{}", "---|".repeat(columns.split('|').count()))
+fn print_head(out: &mut Output, titles: &[&str]) -> io::Result<()> {
+    writeln!(out, "\n{}", table::markdown_head(titles))
+}
+
+fn print_row(out: &mut Output, cells: &[&dyn Display]) -> io::Result<()> {
+    writeln!(out, "{}", table::markdown_row(cells))
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 
 use super::cluster::{Flood, Lap, Shape, SpreadCluster};
-use super::{SpreadArgs, percentile, print_head};
+use super::{SpreadArgs, percentile, print_head, print_row};
 use crate::usage::MIB;
 use raftring_perf::output::Output;
 
@@ -46,12 +46,12 @@ pub(super) fn run(args: &SpreadArgs, out: &mut Output) -> Result<()> {
     writeln!(out, "A TCP round trip between two of the processes takes {round_trip:?}.")?;
     print_head(
         out,
-        &format!("at | p50, 1 in flight | writes/s, {IN_FLIGHT} in flight | of the leader's | failed"),
+        &["at", "p50, 1 in flight", &format!("writes/s, {IN_FLIGHT} in flight"), "of the leader's", "failed"],
     )?;
     let leader_rate = many[0].rate as f64;
     for ((role, single), Round { rate, failed, .. }) in ROLES.iter().zip(single).zip(many) {
-        let share = rate as f64 / leader_rate;
-        writeln!(out, "| {role} | {:?} | {rate} | {share:.2} | {} |", single.p50, single.failed + failed)?;
+        let share = format!("{:.2}", rate as f64 / leader_rate);
+        print_row(out, &[role, &format!("{:?}", single.p50), &rate, &share, &(single.failed + failed)])?;
     }
     cluster.verify(out)
 }

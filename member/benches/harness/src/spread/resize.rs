@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 
 use super::cluster::{Shape, SpreadCluster};
-use super::{SpreadArgs, print_head};
+use super::{SpreadArgs, print_head, print_row};
 use crate::usage::{Disk, MIB};
 use raftring_perf::output::Output;
 
@@ -42,7 +42,18 @@ pub(super) fn run(args: &SpreadArgs, out: &mut Output) -> Result<()> {
     writeln!(out, "\n{} shards of 1 MiB, {WRITES_PER_SECOND} writes/s of {WRITE_BYTES} bytes", shape.shards)?;
     print_head(
         out,
-        "members | replicas even | leaders even | writes | failed | p50 | p99 | max | shards, MiB | journal, MiB",
+        &[
+            "members",
+            "replicas even",
+            "leaders even",
+            "writes",
+            "failed",
+            "p50",
+            "p99",
+            "max",
+            "shards, MiB",
+            "journal, MiB",
+        ],
     )?;
     let mut resize = Resize { cluster, out, failed };
     resize.rest(args.time(REST))?;
@@ -58,7 +69,7 @@ pub(super) fn run(args: &SpreadArgs, out: &mut Output) -> Result<()> {
 impl Resize<'_> {
     fn rest(&mut self, duration: Duration) -> Result<()> {
         thread::sleep(duration);
-        self.print_row(&format!("{} | |", self.cluster.processes.members().len()))
+        self.print_row(&self.cluster.processes.members().len().to_string(), Default::default())
     }
 
     fn change(&mut self, name: &str, begin: impl FnOnce(&mut SpreadCluster) -> Result<()>) -> Result<()> {
@@ -67,24 +78,23 @@ impl Resize<'_> {
         self.cluster.wait_for_replicas()?;
         let replicas = began.elapsed();
         self.cluster.wait_for_leaders()?;
-        self.print_row(&format!("{name} | {replicas:.1?} | {:.1?}", began.elapsed()))
+        self.print_row(name, [replicas, began.elapsed()].map(|time| format!("{time:.1?}")))
     }
 
-    fn print_row(&mut self, first_columns: &str) -> Result<()> {
+    /// Takes the times until replicas and leaders were even.
+    fn print_row(&mut self, members: &str, [replicas, leaders]: [String; 2]) -> Result<()> {
         let lap = self.cluster.lap()?;
         self.failed += lap.failed;
-        let [p50, p99, max] = [50, 99, 100].map(|percent| lap.percentile(percent));
+        let [p50, p99, max] = [50, 99, 100].map(|percent| format!("{:.1?}", lap.percentile(percent)));
         let disks = self.cluster.disks();
         let each = |part: fn(&Disk) -> u64| {
             Vec::from_iter(disks.iter().map(|it| (part(it) / MIB).to_string())).join(" ")
         };
-        Ok(writeln!(
+        let (writes, failed) = (lap.micros.len(), lap.failed);
+        let (shards, journal) = (each(|disk| disk.shards), each(|disk| disk.journal));
+        Ok(print_row(
             self.out,
-            "| {first_columns} | {} | {} | {p50:.1?} | {p99:.1?} | {max:.1?} | {} | {} |",
-            lap.micros.len(),
-            lap.failed,
-            each(|disk| disk.shards),
-            each(|disk| disk.journal)
+            &[&members, &replicas, &leaders, &writes, &failed, &p50, &p99, &max, &shards, &journal],
         )?)
     }
 }

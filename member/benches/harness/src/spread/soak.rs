@@ -11,9 +11,10 @@ use std::{fs, thread};
 use anyhow::{Context, Result, ensure};
 
 use super::cluster::{Shape, SpreadCluster};
-use super::{SpreadArgs, print_head};
+use super::{SpreadArgs, print_head, print_row};
 use crate::usage::{Disk, MIB, Usage};
 use raftring_perf::output::Output;
+use raftring_perf::results::table::markdown_row;
 
 const MEMBERS: usize = 5;
 const SHARDS: usize = 64;
@@ -73,17 +74,21 @@ pub(super) fn run(args: &SpreadArgs, minutes: u64, out: &mut Output) -> Result<(
         out,
         "\n{shards} shards of {STATE_MIB} MiB. The peak of any member, and in brackets that of member 0"
     )?;
-    print_head(out, &format!("at | event | even after | writes | failed | p99 | {}", RESOURCES.join(" | ")))?;
-    let mut all = soak.print_row("| Fill |", &sampled, out)?;
+    print_head(out, &[&["at", "event", "even after", "writes", "failed", "p99"][..], &RESOURCES].concat())?;
+    let mut all = soak.print_row(["", "Fill", ""].map(str::to_owned), &sampled, out)?;
     let start = Instant::now();
     for (step, event) in
         EVENTS.into_iter().cycle().enumerate().take_while(|_| start.elapsed().as_secs() / 60 < minutes)
     {
         let began = Instant::now();
         soak.cause(event, step)?;
-        let columns = format!("{}s | {event:?} | {:.1?}", (began - start).as_secs(), began.elapsed());
+        let columns = [
+            format!("{}s", (began - start).as_secs()),
+            format!("{event:?}"),
+            format!("{:.1?}", began.elapsed()),
+        ];
         thread::sleep(args.time(REST));
-        all.extend(soak.print_row(&columns, &sampled, out)?);
+        all.extend(soak.print_row(columns, &sampled, out)?);
     }
     soak.cluster.verify(out)?;
     check(&all, out)
@@ -107,12 +112,12 @@ fn budgets(replicas: u64, most_replicas: u64) -> [u64; 5] {
 }
 
 fn check(samples: &[Sample], out: &mut Output) -> Result<()> {
-    print_head(out, "resource | closest to its budget | budget | member")?;
+    print_head(out, &["resource", "closest to its budget", "budget", "member"])?;
     let mut exceeded = Vec::new();
     for (at, resource) in RESOURCES.into_iter().enumerate() {
         let closest = samples.iter().max_by_key(|it| it.used[at] as i64 - it.budgets[at] as i64);
         let Sample { member, used, budgets } = closest.context("/proc cannot be read")?;
-        writeln!(out, "| {resource} | {} | {} | {member} |", used[at], budgets[at])?;
+        print_row(out, &[&resource, &used[at], &budgets[at], member])?;
         exceeded.extend((used[at] > budgets[at]).then_some(resource));
     }
     ensure!(exceeded.is_empty(), "over budget: {}", exceeded.join("; "));
@@ -172,7 +177,7 @@ impl Soak {
     /// Returns the samples since the last row.
     fn print_row(
         &mut self,
-        first_columns: &str,
+        first_columns: [String; 3],
         sampled: &Receiver<Sample>,
         out: &mut Output,
     ) -> Result<Vec<Sample>> {
@@ -183,14 +188,9 @@ impl Soak {
             let first = samples.iter().filter(|it| it.member == 0).map(|it| it.used[at]).max();
             format!("{} ({})", any.unwrap_or(0), first.unwrap_or(0))
         }));
-        writeln!(
-            out,
-            "| {first_columns} | {} | {} | {:.1?} | {} |",
-            lap.micros.len(),
-            lap.failed,
-            lap.percentile(99),
-            peaks.join(" | ")
-        )?;
+        let writes =
+            vec![lap.micros.len().to_string(), lap.failed.to_string(), format!("{:.1?}", lap.percentile(99))];
+        writeln!(out, "{}", markdown_row(&[first_columns.into(), writes, peaks].concat()))?;
         Ok(samples)
     }
 }

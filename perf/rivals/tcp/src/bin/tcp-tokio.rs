@@ -10,7 +10,6 @@ fn main() -> ExitCode {
     rival::main(&Tcp {
         name: "tcp-tokio",
         has_tls: cfg!(feature = "rustls"),
-        has_io_uring: false,
         can_spin: false,
         codec: Codec::Prost,
         serve: on_tokio::serve,

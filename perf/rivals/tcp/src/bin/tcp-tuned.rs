@@ -10,7 +10,6 @@ fn main() -> ExitCode {
     rival::main(&Tcp {
         name: "tcp-tuned",
         has_tls: false,
-        has_io_uring: false,
         can_spin: true,
         codec: Codec::FixedWidth,
         serve: tuned::serve,

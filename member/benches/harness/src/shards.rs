@@ -2,8 +2,6 @@
 //!
 //! Only one cluster runs at a time, because hundreds of idle shards would take CPU time from the measured ones.
 
-mod figures;
-
 use std::collections::BTreeSet;
 use std::io::Write;
 use std::path::Path;
@@ -11,13 +9,13 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 
-use self::figures::{Figure, Figures};
 use super::args::{Load, MemberArgs, OWN, Step, System};
 use super::replicated::{Leaders, ReplicatedCluster};
-use super::table::{self, Case, Run};
+use super::runs::{self, Case, Run};
 use raftring_perf::measure::scratch::Scratch;
 use raftring_perf::output::Output;
 use raftring_perf::progress::Progress;
+use raftring_perf::results::measurements::Measurements;
 use raftring_perf::{affinity, signals};
 
 /// The kind of raftring-member whose states are files.
@@ -37,6 +35,9 @@ const DISK_BYTES: u64 = 6 * (64 << 20);
 /// These loads take long, so they run once, each on a new cluster.
 const ONCE: [Step; 2] = [Step::Kill, Step::Disk];
 
+/// All kills of one system precede those of the next, so this figure has no ratio within a round.
+const PAUSE: &str = "pause after kill -9, ms";
+
 /// What runs on one new cluster.
 struct Visit<'a> {
     system: &'a System,
@@ -51,7 +52,8 @@ struct Series<'a> {
     members: usize,
     shards: usize,
     runs: Vec<(Case<'a>, Run)>,
-    figures: Figures<'a>,
+    /// The figures of all steps but the calls.
+    figures: Measurements,
 }
 
 /// Prints a `RESULT` line for each run, and the medians after each number of shards.
@@ -68,8 +70,10 @@ pub(super) fn run(args: &MemberArgs, progress: &Progress) -> Result<()> {
     let (mut out, began) = (Output::standard(), Instant::now());
     let (mut done, mut failed, mut abouts) = (0, 0, BTreeSet::new());
     for (members, shards, visits) in plan {
-        let mut series =
-            Series { args, cores: &cores, members, shards, runs: Vec::new(), figures: Figures::default() };
+        let mut figures =
+            Measurements::new("other figures", systems.iter().map(|system| (OWN, system.name.as_str())));
+        figures.unranked.push(PAUSE.to_owned());
+        let mut series = Series { args, cores: &cores, members, shards, runs: Vec::new(), figures };
         for visit in visits {
             let name = format!("{}, {members} members, {shards} shards", visit.system.name);
             progress.step(done, all, began.elapsed(), &name);
@@ -102,7 +106,7 @@ fn visits<'a>(systems: &'a [System], steps: &[Step], rounds: usize) -> Vec<Visit
         visits.extend(order.map(|system| Visit { system, round, steps: repeated.clone() }));
     }
     for step in once {
-        let able = systems.iter().filter(|system| step != Step::Disk || system.kind == OWN);
+        let able = systems.iter().filter(|system| step != Step::Disk || system.name == OWN);
         visits.extend(able.map(|system| Visit { system, round: 1, steps: vec![step] }));
     }
     visits
@@ -113,7 +117,7 @@ impl<'a> Series<'a> {
     fn visit(&mut self, visit: &Visit<'a>, dir: &Path, out: &mut Vec<u8>) -> Result<Option<String>> {
         let mut system = visit.system.clone();
         if visit.steps == [Step::Disk] {
-            system.kind = DATABASE.to_owned();
+            system.name = DATABASE.to_owned();
         }
         let mut cluster =
             ReplicatedCluster::start(&system, self.members, Some(self.shards), dir.join("cluster"))?;
@@ -141,7 +145,7 @@ impl<'a> Series<'a> {
                 cluster.rest(Leaders::Even)?;
                 let run = Run { round, ..cluster.measure(load, duration, self.cores)? };
                 let case = self.case(load, system);
-                table::print_result(out, case, run)?;
+                runs::print_result(out, case, run)?;
                 self.runs.push((case, run));
             }
             Step::Idle => {
@@ -150,8 +154,8 @@ impl<'a> Series<'a> {
                     out,
                     "{head} round={round} cpu_percent={cpu_percent:.2} memory_mib={memory_mib:.1}"
                 )?;
-                self.figures.add(Figure::IdleCpu, system, round, cpu_percent);
-                self.figures.add(Figure::IdleMemory, system, round, memory_mib);
+                self.figures.add(system, round, "CPU time of an idle process, % of a core", cpu_percent);
+                self.figures.add(system, round, "memory of an idle process, MiB", memory_mib);
             }
             Step::Fill => {
                 let (applied, _) = self.write(cluster, FILL_BYTES)?;
@@ -160,21 +164,21 @@ impl<'a> Series<'a> {
             Step::Restart => {
                 let seconds = cluster.restart()?.as_secs_f64();
                 writeln!(out, "{head} round={round} restart_s={seconds:.3}")?;
-                self.figures.add(Figure::Restart, system, round, seconds);
+                self.figures.add(system, round, "restart until every shard has taken a write, s", seconds);
             }
             Step::Kill => {
                 for round in 1..=self.args.kills() {
                     let (pause, led) = cluster.kill()?;
                     let pause_ms = pause.as_secs_f64() * 1e3;
                     writeln!(out, "{head} round={round} pause_ms={pause_ms:.1} led={led}")?;
-                    self.figures.add(Figure::Pause, system, round, pause_ms);
+                    self.figures.add(system, round, PAUSE, pause_ms);
                 }
             }
             Step::Disk => {
                 let warmup = self.disk_bytes_per_byte(cluster, DISK_WARMUP_BYTES)?;
                 let ratio = self.disk_bytes_per_byte(cluster, DISK_BYTES)?;
                 writeln!(out, "{head} round={round} bytes_per_byte={ratio:.3} in_warmup={warmup:.3}")?;
-                self.figures.add(Figure::DiskBytes, system, round, ratio);
+                self.figures.add(system, round, "bytes written for each byte of the user's", ratio);
             }
         }
         Ok(())
@@ -202,7 +206,7 @@ impl<'a> Series<'a> {
         Case { members: self.members, shards: Some(self.shards), load, system }
     }
 
-    fn print(mut self, systems: &'a [System], out: &mut impl Write) -> Result<()> {
+    fn print(self, systems: &'a [System], out: &mut impl Write) -> Result<()> {
         writeln!(out, "\nWith {} members and {} shards:", self.members, self.shards)?;
         let steps = self.args.steps(self.shards);
         let after_fill = steps.iter().skip_while(|step| **step != Step::Fill).skip(1);
@@ -215,19 +219,11 @@ impl<'a> Series<'a> {
         let cases = loads.flat_map(|load| systems.iter().map(move |system| (load, &system.name)));
         let cases: Vec<_> = cases.map(|(load, system)| self.case(load, system)).collect();
         if !cases.is_empty() {
-            table::print(out, &cases, &self.runs)?;
+            runs::print(out, &cases, &self.runs)?;
         }
-        for &case in cases.iter().filter(|case| case.load.in_flight == self.shards) {
-            for run in table::runs_of(case, &self.runs) {
-                self.figures.add(
-                    Figure::Latency(case.load.size.unwrap_or(0)),
-                    case.system,
-                    run.round,
-                    run.p50_us / 1e3,
-                );
-            }
+        if !self.figures.is_empty() {
+            writeln!(out, "\n{}", self.figures)?;
         }
-        self.figures.print(out)?;
         Ok(writeln!(out)?)
     }
 }
@@ -238,8 +234,7 @@ mod tests {
 
     #[test]
     fn rounds_are_interleaved_and_long_loads_run_once() {
-        let systems =
-            [OWN, "other"].map(|name| System { name: name.into(), program: name.into(), kind: name.into() });
+        let systems = [OWN, "other"].map(|name| System { name: name.into(), program: name.into() });
         let visits = visits(&systems, &[Step::Disk, Step::Idle, Step::Kill, Step::Restart], 2);
         let describe = |visit: &Visit<'_>| format!("{} {:?}", visit.system.name, visit.steps);
         let expected = [

@@ -1,13 +1,15 @@
-//! `RESULT` lines and the table of medians.
+//! The runs of calls: their `RESULT` lines, and their figures.
 
 use std::fmt;
 use std::io::{self, Write};
 
 use super::args::{Load, OWN};
+use raftring_perf::results::measurements::Measurements;
 use raftring_perf::results::origin::ALLOCATOR_NOTE;
-use raftring_perf::results::ratio::{Ratio, digits};
 use raftring_perf::results::result_line::is_reliable;
-use raftring_perf::results::spread::Spread;
+
+const CPU: &str = "cpu us";
+const P99: &str = "p99 ms";
 
 /// What is measured.
 #[derive(Clone, Copy, PartialEq)]
@@ -61,81 +63,50 @@ pub(super) fn print_result(out: &mut impl Write, case: Case<'_>, run: Run) -> io
     writeln!(out, " steal_percent={:.0}", run.steal_percent)
 }
 
-/// Prints a row for each case that has runs.
+/// Prints a table for each load that has runs.
 pub(super) fn print(out: &mut impl Write, cases: &[Case<'_>], runs: &[(Case<'_>, Run)]) -> io::Result<()> {
-    writeln!(out, "\nMedians of all runs, also of disturbed ones. {ALLOCATOR_NOTE}")?;
+    writeln!(
+        out,
+        "\nFigures are the median [min..max] of all runs, also of disturbed ones. {ALLOCATOR_NOTE}"
+    )?;
     for group in cases.chunk_by(|a, b| (a.members, a.load) == (b.members, b.load)) {
         let title = format!("{} members, {}", group[0].members, group[0].load);
-        let rate = if group[0].load.size.is_some() { "writes/s" } else { "reads/s" };
-        writeln!(out)?;
-        print_row(
-            out,
-            [
-                &title,
-                rate,
-                "[min..max]",
-                "cpu us",
-                "p50 ms",
-                "p99 ms",
-                "snapshots",
-                "disturbed",
-                "steal %",
-                "member/this",
-            ],
-        )?;
-        let own = rates(&runs_of(Case { system: OWN, ..group[0] }, runs));
+        let mut measurements = Measurements::new(title, group.iter().map(|case| (OWN, case.system)));
+        measurements.unranked = vec![CPU.to_owned(), P99.to_owned()];
+        let mut notes = String::new();
         for &case in group {
-            let runs = runs_of(case, runs);
-            let Some(rate) = spread(&runs, |run| run.calls_per_s) else { continue };
-            let median = |figure| spread(&runs, figure).map_or(String::new(), |spread| digits(spread.median));
-            let rough = if runs.iter().all(|run| is_reliable(99.0, run.samples)) { "" } else { "~" };
-            let ratio = Ratio::by_round(&own, &rates(&runs)).filter(|_| case.system != OWN);
-            print_row(
-                out,
-                [
-                    &format!("  {}", case.system),
-                    &format!("{:.0}", rate.median),
-                    &format!("[{:.0}..{:.0}]", rate.min, rate.max),
-                    &median(|run| run.cpu_us_per_call),
-                    &median(|run| run.p50_us / 1e3),
-                    &format!("{rough}{}", median(|run| run.p99_us / 1e3)),
-                    &runs.iter().map(|run| run.snapshots).sum::<u64>().to_string(),
-                    &format!("{} of {}", runs.iter().filter(|run| run.is_disturbed).count(), runs.len()),
-                    &format!("{:.0}", runs.iter().map(|run| run.steal_percent).fold(0.0, f64::max)),
-                    &ratio.map_or(String::new(), |ratio| ratio.to_string()),
-                ],
-            )?;
+            let runs = Vec::from_iter(runs.iter().filter(|(of, _)| *of == case).map(|(_, run)| *run));
+            runs.iter().for_each(|run| add(&mut measurements, case, run));
+            notes.extend(note(case.system, &runs));
+        }
+        if !measurements.is_empty() {
+            write!(out, "\n{measurements}\n{notes}")?;
         }
     }
-    writeln!(
-        out,
-        "\ncpu us: all processes, a call. ~: under 1,000 samples. snapshots: the leader's, in all runs."
-    )?;
-    writeln!(
-        out,
-        "disturbed: runs with steal time or other programs. steal %: of the duration, in the worst run."
-    )
+    writeln!(out, "\n{CPU}: all processes, for one call. A p99 needs 1,000 samples.")
 }
 
-fn print_row(
-    out: &mut impl Write,
-    [name, rate, range, cpu, p50, p99, snapshots, disturbed, steal, ratio]: [&str; 10],
-) -> io::Result<()> {
-    let figures = format!("{name:<25}{rate:>9} {range:<19}{cpu:>7}{p50:>8}{p99:>8}{snapshots:>10}");
-    writeln!(out, "{}", format!("{figures}{disturbed:>10}{steal:>8}  {ratio}").trim_end())
+fn add(measurements: &mut Measurements, case: Case<'_>, run: &Run) {
+    let mut add = |figure, value| measurements.add(case.system, run.round, figure, value);
+    add(if case.load.size.is_some() { "writes/s" } else { "reads/s" }, run.calls_per_s);
+    add(CPU, run.cpu_us_per_call);
+    add("p50 ms", run.p50_us / 1e3);
+    if is_reliable(99.0, run.samples) {
+        add(P99, run.p99_us / 1e3);
+    }
 }
 
-pub(super) fn runs_of(case: Case<'_>, runs: &[(Case<'_>, Run)]) -> Vec<Run> {
-    runs.iter().filter(|(of, _)| *of == case).map(|(_, run)| *run).collect()
-}
-
-/// The rate in each round.
-fn rates(runs: &[Run]) -> Vec<(usize, f64)> {
-    runs.iter().map(|run| (run.round, run.calls_per_s)).collect()
-}
-
-fn spread(runs: &[Run], figure: fn(&Run) -> f64) -> Option<Spread> {
-    Spread::of(runs.iter().map(figure).collect())
+/// A line on what has slowed the runs of a system; `None` if nothing has.
+fn note(system: &str, runs: &[Run]) -> Option<String> {
+    let snapshots: u64 = runs.iter().map(|run| run.snapshots).sum();
+    let disturbed = runs.iter().filter(|run| run.is_disturbed).count();
+    let steal_percent = runs.iter().map(|run| run.steal_percent).fold(0.0, f64::max);
+    (snapshots > 0 || disturbed > 0).then(|| {
+        format!(
+            "{system}: {snapshots} snapshots at the leader, {disturbed} of {} runs disturbed, steal time up to {steal_percent:.0} %\n",
+            runs.len()
+        )
+    })
 }
 
 #[cfg(test)]
@@ -159,11 +130,13 @@ mod tests {
         let mut out = Vec::new();
         print(&mut out, &cases, &[&own[..], &other].concat()).expect("memory takes everything");
         let text = String::from_utf8_lossy(&out).split_whitespace().collect::<Vec<_>>().join(" ");
-        assert!(text.contains("member 80 [10..100] 0.00 0.00 ~0.00 0 1 of 3 30 other"), "{text}");
-        assert!(
-            text.contains("other 35 [20..50] 0.00 0.00 ~0.00 0 2 of 2 9 3.00 x [2.00..4.00] unclear"),
-            "{text}"
-        );
+        for expected in [
+            "reads/s 80.0 [10.0..100] 35.0 [20.0..50.0] 3.00 x [2.00..4.00] unclear",
+            "member: 0 snapshots at the leader, 1 of 3 runs disturbed, steal time up to 30 %",
+            "other: 0 snapshots at the leader, 2 of 2 runs disturbed, steal time up to 9 %",
+        ] {
+            assert!(text.contains(expected), "{expected}: {text}");
+        }
     }
 
     #[test]
