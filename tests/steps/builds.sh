@@ -24,7 +24,7 @@ check() {
 # What docs.rs shows, with raft-rs's default codec.
 documented_features=raftring/tokio,raftring/tracing,disk,prometheus,tls-ring,zstd,raftring-member/serde,raftring-member/tracing
 engine_features=raftring-engines/openraft,raftring-engines/raft-rs
-checked_features=$documented_features,test-support,simulator,raftring-member-load/spread,$engine_features
+checked_features=$documented_features,test-support,simulator,$engine_features
 
 step_lints() {
     local packages=("${everything[@]}" --features "$checked_features")

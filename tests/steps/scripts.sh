@@ -6,7 +6,7 @@ python_version=3.15
 unchecked_scripts=(
     .ci/run
     member/service/run.sh
-    perf/run.sh
+   
     member/faults/run.sh
     tests/run.sh
     tests/steps/{builds,etcd,packages,releases,tests,tools}.sh
@@ -74,7 +74,6 @@ step_scripts() (
         skip "lints of C files: no compiler for C23, such as GCC 16"
     fi
     [ "${#python[@]}" != 0 ] || return 0
-    step "the tables of perf" python3 -B -m unittest discover --start-directory perf/tables
     if from_pypi lints ruff==0.17.9 mypy==2.5.0; then
         step "ruff and mypy" lint_python "${python[@]}"
     else

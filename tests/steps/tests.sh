@@ -29,7 +29,7 @@ long_binaries=(--test upgrade --test processes)
 everything=(--workspace --no-default-features --features tls-ring)
 
 # Without a selection, cargo takes the published crates and the fixtures. These are all others.
-unpublished=("${everything[@]}" --features "raftring-member-load/spread,raftring-perf/zstd")
+unpublished=("${everything[@]}" --features raftring-perf/zstd)
 unpublished+=("${published[@]/#/--exclude=}" --exclude=raftring-testkit)
 
 # Prints the arguments that leave out the long tests of other steps.
@@ -167,7 +167,7 @@ step_benchmarks() {
         --features raftring-engines/raft-rs --bin raft_group --bin many_groups || return
     step "benchmark of a Raft group, briefly" "$target/debug/raft_group" --quick
     step "benchmark of many Raft groups, briefly" "$target/debug/many_groups" --quick
-    step "benchmark of a large state, briefly" cargo test --locked --bench large_state --bench spread
+    step "benchmark of a large state, briefly" cargo test --locked --bench large_state
 }
 
 step_instructions() {
@@ -204,7 +204,7 @@ step_variants() {
         step "epoll, unpublished packages" with RAFTRING_REQUIRE_{ALL,IO_URING}= "$epoll" with_few_threads test_unpublished "${all_tests[@]}"
         variant "epoll, ENOSYS" "$(refusing_io_uring ENOSYS)" -- "${brief[@]}"
         step "epoll, benchmarks" "$target/debug/examples/without_io_uring" EPERM \
-            perf/run.sh --quick
+            perf/run.sh --rounds 1
         variant "TLS" "$tls" -- --include-ignored "${over_tls[@]}"
         variant "epoll and TLS" "$epoll" "$tls" -- --include-ignored "${over_tls[@]}" tls::
     else
