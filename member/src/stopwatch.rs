@@ -6,10 +6,9 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{LazyLock, Mutex};
 use std::time::{Duration, Instant};
 
-use raftring::metrics::{CallKind, CallOutcome, WorkMetrics};
-
 use crate::Error;
 use crate::error::lock;
+use crate::work_metrics::{CallKind, CallOutcome, WorkMetrics};
 
 /// While more calls than this wait at a member, it times only one in this many, because reading the clock would slow it down.
 const SAMPLING: u8 = 32;

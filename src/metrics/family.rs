@@ -99,7 +99,8 @@ impl Families {
         self.0.iter()
     }
 
-    pub(crate) fn begin(
+    /// Appends a metric without samples. [`Families::sample`] adds them.
+    pub fn begin(
         &mut self,
         kind: Kind,
         name: &'static str,
@@ -109,7 +110,8 @@ impl Families {
         self.0.push(Family { name, help, kind, labels, samples: Vec::new() });
     }
 
-    pub(crate) fn sample<const N: usize>(&mut self, labels: [&dyn ToString; N], value: Value) {
+    /// Adds a sample to the metric that was appended last, with a value for each of its labels.
+    pub fn sample<const N: usize>(&mut self, labels: [&dyn ToString; N], value: Value) {
         if let Some(family) = self.0.last_mut() {
             debug_assert_eq!(family.labels.len(), N, "{}", family.name);
             let labels = labels.map(ToString::to_string).into();

@@ -1,13 +1,11 @@
 //! The metrics of raft itself, `raftring_member_*`. All members on a transport share one series per metric.
 
 use std::mem;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::family::{Families, Kind, Value};
-use super::health::{Health, ListedMember, ShardCounts};
 use super::number::{Counter, Histogram, ROUND_TRIP_SECONDS};
-use super::work::{self, WorkMetrics};
 use crate::id::MemberId;
 use crate::sync::Mutex;
 
@@ -24,18 +22,6 @@ pub struct MemberState {
     pub commit_index: u64,
     /// The index of the last entry that the state machine has applied.
     pub applied_index: u64,
-}
-
-/// The files of a raft member, for [`MemberMetrics::report_storage`].
-#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-#[non_exhaustive]
-pub struct MemberStorage {
-    /// The size of the log on disk.
-    pub log_bytes: u64,
-    /// The remaining bytes of the snapshots that are being sent.
-    pub unsent_bytes: u64,
-    /// The remaining bytes of the snapshot that is being restored.
-    pub unrestored_bytes: u64,
 }
 
 /// Where a raft loop records its member's state and latencies: `transport.metrics().member`. The module
@@ -60,22 +46,9 @@ struct Last {
 #[derive(Debug)]
 struct Totals {
     sums: Mutex<Sums>,
-    /// `None` until a member reports it.
-    storage: Mutex<Option<Storage>>,
-    health: Mutex<Health>,
     ticks: Counter,
     syncs: Histogram<16>,
     rounds: Histogram<16>,
-    work: OnceLock<Arc<WorkMetrics>>,
-}
-
-#[derive(Clone, Copy, Debug, Default)]
-struct Storage {
-    now: MemberStorage,
-    snapshots: u64,
-    snapshot_failures: u64,
-    snapshot_bytes: u64,
-    last_snapshot_time: Duration,
 }
 
 /// Sums over all members that have a state. They wrap, because a peer can claim any term.
@@ -116,76 +89,6 @@ impl MemberMetrics {
         self.0.totals.rounds.observe(took);
     }
 
-    /// Sets the gauges of the log and of snapshots. Groups on one transport report their sum, because they share a disk.
-    #[doc(hidden)]
-    pub fn report_storage(&self, storage: MemberStorage) {
-        self.0.totals.storage.lock().get_or_insert_default().now = storage;
-    }
-
-    /// Sets the gauge that says whether a majority would still serve without any one voter. It is for a transport with one group.
-    pub fn report_can_lose_voter(&self, can: bool) {
-        self.0.totals.health.lock().can_lose_voter = Some(can);
-    }
-
-    /// Replaces the members whose URLs and lags are exported. It is for a transport with one group.
-    #[doc(hidden)]
-    pub fn report_members(&self, members: Vec<ListedMember>) {
-        self.0.totals.health.lock().members = members;
-    }
-
-    /// Sets the gauge that says whether this member has heard that its cluster was recovered elsewhere, so that two
-    /// clusters may serve.
-    pub fn report_superseded(&self, is_superseded: bool) {
-        self.0.totals.health.lock().is_superseded = Some(is_superseded);
-    }
-
-    /// Sets the time of the last whole backup, in seconds since 1970.
-    #[doc(hidden)]
-    pub fn report_last_backup(&self, seconds: u64) {
-        self.0.totals.health.lock().last_backup_seconds = Some(seconds);
-    }
-
-    /// Replaces the problems that the member knows of. Each item is the kind of one problem, such as `broken_link`.
-    pub fn report_problems(&self, kinds: impl IntoIterator<Item = &'static str>) {
-        let mut health = self.0.totals.health.lock();
-        health.problems.clear();
-        for kind in kinds {
-            *health.problems.entry(kind).or_default() += 1;
-        }
-    }
-
-    /// Sets the gauges of the volume's free bytes beyond its reserve, and of the estimated size of the next snapshot.
-    pub fn report_snapshot_room(&self, room_bytes: u64, size_bytes: u64) {
-        let mut health = self.0.totals.health.lock();
-        (health.snapshot_room_bytes, health.snapshot_size_bytes) = (Some(room_bytes), Some(size_bytes));
-    }
-
-    /// Sets the gauges of the shards. None of them has a label for a shard.
-    #[doc(hidden)]
-    pub fn report_shards(&self, shards: ShardCounts) {
-        self.0.totals.health.lock().shards = Some(shards);
-    }
-
-    /// Exports the work of a durable member from now on. A transport has one such member at most.
-    #[doc(hidden)]
-    pub fn attach_work(&self, work: Arc<WorkMetrics>) {
-        let _ = self.0.totals.work.set(work);
-    }
-
-    /// Counts a snapshot that the member could not take.
-    pub fn count_snapshot_failure(&self) {
-        self.0.totals.storage.lock().get_or_insert_default().snapshot_failures += 1;
-    }
-
-    /// Records a snapshot that the member has taken.
-    pub fn observe_snapshot(&self, took: Duration, bytes: u64) {
-        let mut storage = self.0.totals.storage.lock();
-        let storage = storage.get_or_insert_default();
-        storage.snapshots += 1;
-        storage.snapshot_bytes = storage.snapshot_bytes.wrapping_add(bytes);
-        storage.last_snapshot_time = took;
-    }
-
     /// Returns the metrics for the member of another group on the same transport. That member's state is
     /// included in the sums until the result is dropped.
     #[must_use]
@@ -194,7 +97,7 @@ impl MemberMetrics {
     }
 
     pub(super) fn export(&self, families: &mut Families, local: MemberId) {
-        let Totals { sums, storage, health, ticks, syncs, rounds, work } = &*self.0.totals;
+        let Totals { sums, ticks, syncs, rounds } = &*self.0.totals;
         let sums = *sums.lock();
         let mut export = |kind, name, help, value: Option<Value>| {
             families.begin(kind, name, &["Local"], help);
@@ -222,42 +125,6 @@ impl MemberMetrics {
         ] {
             export(Kind::Gauge, name, help, (sums.members > 0).then_some(Value::Level(level)));
         }
-        let storage = *storage.lock();
-        let Storage { now, snapshots, snapshot_failures, snapshot_bytes, last_snapshot_time } =
-            storage.unwrap_or_default();
-        let level = |bytes: u64| (Kind::Gauge, Value::Level(bytes as f64));
-        let count = |count| (Kind::Counter, Value::Count(count));
-        for (name, help, (kind, value)) in [
-            ("raftring_member_log_bytes", "The size of the log on disk.", level(now.log_bytes)),
-            (
-                "raftring_member_snapshot_unsent_bytes",
-                "Remaining bytes of the snapshots being sent.",
-                level(now.unsent_bytes),
-            ),
-            (
-                "raftring_member_snapshot_unrestored_bytes",
-                "Remaining bytes of the snapshot being restored.",
-                level(now.unrestored_bytes),
-            ),
-            ("raftring_member_snapshots_total", "Snapshots that were taken.", count(snapshots)),
-            (
-                "raftring_member_snapshot_failures_total",
-                "Snapshots that could not be taken.",
-                count(snapshot_failures),
-            ),
-            (
-                "raftring_member_snapshot_bytes_total",
-                "The bytes of the snapshots that were taken.",
-                count(snapshot_bytes),
-            ),
-            (
-                "raftring_member_last_snapshot_seconds",
-                "Time to take the last snapshot.",
-                (Kind::Gauge, Value::Level(last_snapshot_time.as_secs_f64())),
-            ),
-        ] {
-            export(kind, name, help, storage.map(|_| value));
-        }
         let changes =
             (sums.members > 0 || sums.leader_changes > 0).then_some(Value::Count(sums.leader_changes));
         export(
@@ -280,12 +147,6 @@ impl MemberMetrics {
             "Duration of a round of the raft loop.",
             rounds.value(),
         );
-        work::export(work.get().filter(|_| sums.members > 0).map(Arc::as_ref), families, local);
-        if sums.members > 0 {
-            health.lock().export(families, local);
-        } else {
-            Health::default().export(families, local);
-        }
     }
 }
 
@@ -326,14 +187,6 @@ impl Sums {
 impl Default for Totals {
     fn default() -> Self {
         let seconds = || Histogram::new(&ROUND_TRIP_SECONDS);
-        Self {
-            sums: Mutex::default(),
-            storage: Mutex::default(),
-            health: Mutex::default(),
-            ticks: Counter::new(),
-            syncs: seconds(),
-            rounds: seconds(),
-            work: OnceLock::new(),
-        }
+        Self { sums: Mutex::default(), ticks: Counter::new(), syncs: seconds(), rounds: seconds() }
     }
 }

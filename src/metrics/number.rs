@@ -66,10 +66,10 @@ impl Gauge {
 }
 
 /// Upper bounds of the buckets of `snapshot_{send,receive}_total_duration_seconds`.
-pub const SNAPSHOT_SECONDS: [f64; 10] = [0.1, 0.2, 0.4, 0.8, 1.6, 3.2, 6.4, 12.8, 25.6, 51.2];
+pub(super) const SNAPSHOT_SECONDS: [f64; 10] = [0.1, 0.2, 0.4, 0.8, 1.6, 3.2, 6.4, 12.8, 25.6, 51.2];
 
 /// Upper bounds of the buckets of `peer_round_trip_time_seconds` and `raftring_append_answer_seconds`.
-pub const ROUND_TRIP_SECONDS: [f64; 16] = [
+pub(super) const ROUND_TRIP_SECONDS: [f64; 16] = [
     0.0001, 0.0002, 0.0004, 0.0008, 0.0016, 0.0032, 0.0064, 0.0128, 0.0256, 0.0512, 0.1024, 0.2048, 0.4096,
     0.8192, 1.6384, 3.2768,
 ];
@@ -99,7 +99,7 @@ impl<const N: usize> Histogram<N> {
     }
 
     /// Records the same duration `count` times.
-    pub(super) fn observe_many(&self, took: Duration, count: u32) {
+    pub fn observe_many(&self, took: Duration, count: u32) {
         let seconds = took.as_secs_f64();
         let bucket = self.bounds.iter().position(|bound| seconds <= *bound);
         bucket.map_or(&self.above, |at| &self.buckets[at]).add(count.into());
@@ -126,7 +126,8 @@ impl<const N: usize> Histogram<N> {
         f64::from_bits(self.sum.load(Ordering::Relaxed))
     }
 
-    pub(super) fn value(&self) -> Option<Value> {
+    /// Returns the value for a [`Sample`](super::Sample), or `None` before the first observation.
+    pub fn value(&self) -> Option<Value> {
         // Read the buckets before the total, so that a concurrent observation cannot make the total smaller
         // than a bucket.
         let buckets = self.cumulative().collect();

@@ -1,6 +1,7 @@
 //! The metrics of a transport: looks up the metrics of a member, and exports all as [`Families`]. Label
 //! cardinality is bounded ("Input that etcd does not survive" in [the protocol](crate::manual::protocol)).
 
+use std::fmt;
 use std::sync::Arc;
 
 use rustc_hash::FxHashMap;
@@ -16,16 +17,16 @@ use crate::proto::codec::StreamKind;
 use crate::sync::RwLock;
 
 /// How many members get their own label values. A removed member keeps its values until another member needs the room. A typical cluster has up to seven members, and the largest tested cluster a thousand.
-pub const MEMBERS_MAX: usize = 1024;
+const MEMBERS_MAX: usize = 1024;
 
 /// How many ids get their own label values, among the ids that only remote senders have named in `from` or
 /// `X-Server-From`. This is separate from [`MEMBERS_MAX`], so that unknown senders cannot use up the members'
 /// share.
-pub const FOREIGN_IDS_MAX: usize = 64;
+const FOREIGN_IDS_MAX: usize = 64;
 
 /// The metrics of a transport by member, behind [`Transport::metrics`](crate::Transport::metrics).
 ///
-/// Members beyond [`MEMBERS_MAX`] and [`FOREIGN_IDS_MAX`] are counted together, in [`Metrics::other`].
+/// Ids beyond [the limits](crate::manual::limits) are counted together, with the label value `other`.
 #[derive(Debug, Default)]
 pub struct Metrics {
     ids: RwLock<FxHashMap<MemberId, Known>>,
@@ -38,9 +39,21 @@ pub struct Metrics {
     flushes: [Flushes; 2],
     pub(crate) tls_failures: Counter,
     /// Appends sent and received, for `Transport::server_stats`.
-    pub server: Server,
+    pub(crate) server: Server,
     /// Where the raft member on this transport records its term, indexes and latencies.
     pub member: MemberMetrics,
+    exporters: RwLock<Vec<Exporter>>,
+}
+
+/// A function of the application that appends its own metrics.
+struct Exporter(Box<Export>);
+
+type Export = dyn Fn(&mut Families, MemberId) + Send + Sync;
+
+impl fmt::Debug for Exporter {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Exporter")
+    }
 }
 
 #[derive(Debug, Default)]
@@ -61,6 +74,14 @@ impl Known {
 }
 
 impl Metrics {
+    /// Exports further metrics with those of the transport, from now on.
+    ///
+    /// Each scrape calls `export` with the transport's id. It may run on an I/O thread, so it must not block. Nor may it use
+    /// these `Metrics`, or own the transport.
+    pub fn add_families(&self, export: impl Fn(&mut Families, MemberId) + Send + Sync + 'static) {
+        self.exporters.write().push(Exporter(Box::new(export)));
+    }
+
     /// Returns the metrics of an id that may be unknown. It takes a lock, so keep the result instead of calling this
     /// for each message.
     pub fn of(&self, id: MemberId) -> Arc<PeerMetrics> {
@@ -112,19 +133,12 @@ impl Metrics {
     }
 
     /// Returns the metrics of id 0, the sender of stream heartbeats.
-    pub const fn id_zero(&self) -> &Arc<PeerMetrics> {
-        &self.id_zero
-    }
-
-    /// The former name of [`Metrics::id_zero`].
-    #[deprecated = "renamed to `id_zero`"]
-    #[doc(hidden)]
-    pub const fn nobody(&self) -> &Arc<PeerMetrics> {
+    pub(crate) const fn id_zero(&self) -> &Arc<PeerMetrics> {
         &self.id_zero
     }
 
     /// Returns the metrics of all ids beyond the limits, with the label `other`.
-    pub const fn other(&self) -> &Arc<PeerMetrics> {
+    pub(crate) const fn other(&self) -> &Arc<PeerMetrics> {
         &self.other
     }
 
@@ -141,7 +155,7 @@ impl Metrics {
     }
 
     /// Returns the flushes of all streams of this kind.
-    pub const fn flushes(&self, kind: StreamKind) -> &Flushes {
+    pub(crate) const fn flushes(&self, kind: StreamKind) -> &Flushes {
         &self.flushes[kind as usize]
     }
 
@@ -194,6 +208,9 @@ impl Metrics {
         self.traffic(&mut families, local);
         self.compression(&mut families, local);
         self.member.export(&mut families, local);
+        for Exporter(export) in self.exporters.read().iter() {
+            export(&mut families, local);
+        }
         families
     }
 
@@ -278,6 +295,20 @@ mod tests {
         assert_eq!(metrics.of_member(MemberId(7)).received_bytes.get(), 5);
         assert!(Arc::ptr_eq(&metrics.of(MemberId(7)), &metrics.of_member(MemberId(7))));
         assert_eq!(metrics.known().1, 0);
+    }
+
+    #[test]
+    fn added_families_are_exported_with_the_id_of_the_transport() {
+        let metrics = Metrics::default();
+        for name in ["shop_orders", "shop_returns"] {
+            metrics.add_families(move |families, local| {
+                families.begin(Kind::Gauge, name, &["Local"], "How many are open.");
+                families.sample([&local], Value::Level(3.0));
+            });
+        }
+        let text = metrics.families(MemberId(0x1a)).to_text();
+        assert!(text.contains("\nshop_orders{Local=\"1a\"} 3\n"), "{text}");
+        assert!(text.contains("\nshop_returns{Local=\"1a\"} 3\n"), "{text}");
     }
 
     #[test]

@@ -58,24 +58,24 @@ const BUCKETS: usize = ((LONGEST_SHIFT - UNIT_SHIFT - PARTS_SHIFT + 1) as usize)
 
 /// Latencies of one core's messages. The core and sending threads write them, and any thread may read them.
 #[derive(Debug)]
-pub struct Stages([Box<[AtomicU64]>; Stage::ALL.len()]);
+pub(crate) struct Stages([Box<[AtomicU64]>; Stage::ALL.len()]);
 
 impl Stages {
     /// Creates empty histograms.
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self(Stage::ALL.map(|_| (0..BUCKETS).map(|_| AtomicU64::new(0)).collect()))
     }
 
     /// Records a number of messages that took this long.
     #[inline]
-    pub fn record(&self, stage: Stage, took: Duration, messages: usize) {
+    pub(crate) fn record(&self, stage: Stage, took: Duration, messages: usize) {
         if messages > 0 {
             self.0[stage as usize][bucket(took)].fetch_add(messages as u64, Ordering::Relaxed);
         }
     }
 
     /// Iterates over the recorded durations, ascending and rounded to their bucket, with their number of messages.
-    pub fn each(&self, stage: Stage) -> impl Iterator<Item = (Duration, u64)> {
+    pub(crate) fn each(&self, stage: Stage) -> impl Iterator<Item = (Duration, u64)> {
         let counts = self.0[stage as usize].iter().map(|count| count.load(Ordering::Relaxed));
         counts.enumerate().filter(|(_, count)| *count > 0).map(|(at, count)| (middle(at), count))
     }
@@ -119,8 +119,7 @@ pub type RoundTrips = Latency;
 
 impl Latencies {
     /// Sums the latencies of several cores.
-    #[doc(hidden)]
-    pub fn of<'a>(cores: impl IntoIterator<Item = &'a Stages>) -> Self {
+    pub(crate) fn of<'a>(cores: impl IntoIterator<Item = &'a Stages>) -> Self {
         let mut latencies = <[Latency; Stage::ALL.len()]>::default();
         for stages in cores {
             for (stage, Latency(counts)) in Stage::ALL.into_iter().zip(&mut latencies) {

@@ -10,73 +10,58 @@ use crate::sync::Mutex;
 
 /// Appends sent and received by a transport.
 #[derive(Debug, Default)]
-pub struct Server {
+pub(crate) struct Server {
     sent: AppendMeter,
     received: AppendMeter,
 }
 
 impl Server {
     /// Returns the sent appends.
-    pub const fn sent(&self) -> &AppendMeter {
+    pub(crate) const fn sent(&self) -> &AppendMeter {
         &self.sent
     }
 
     /// Returns the received appends.
-    pub const fn received(&self) -> &AppendMeter {
+    pub(crate) const fn received(&self) -> &AppendMeter {
         &self.received
     }
 }
 
 /// Counts the appends of one direction, and measures their rate.
 #[derive(Debug, Default)]
-pub struct AppendMeter {
+pub(crate) struct AppendMeter {
     count: Counter,
     rate: Mutex<Rate>,
 }
 
 impl AppendMeter {
-    /// Counts appends.
-    pub fn add(&self, appends: u64) {
+    /// Counts appends and adds them to the rate.
+    pub(crate) fn add_at(&self, now: Instant, appends: u64, bytes: u64) {
         self.count.add(appends);
-    }
-
-    /// Adds appends that were counted to the measured rate.
-    pub fn rate(&self, now: Instant, appends: u64, bytes: u64) {
         // If another thread holds the lock, the rate misses one batch of 200; the count stays exact.
         if let Some(mut rate) = self.rate.try_lock() {
             rate.add(now, appends, bytes);
         }
     }
 
-    /// Counts appends and adds them to the rate.
-    pub fn add_at(&self, now: Instant, appends: u64, bytes: u64) {
-        self.add(appends);
-        self.rate(now, appends, bytes);
-    }
-
     /// Returns the number of appends.
-    pub fn count(&self) -> u64 {
+    pub(crate) fn count(&self) -> u64 {
         self.count.get()
     }
 
     /// Returns the rates in appends and bytes per second.
-    pub fn rates(&self, now: Instant) -> (f64, f64) {
+    pub(crate) fn rates(&self, now: Instant) -> (f64, f64) {
         self.rate.lock().rates(now)
     }
 }
 
 /// The statistics of one follower. They are deleted when the peer is removed, as in etcd.
 #[derive(Debug, Default)]
-pub struct Follower(Mutex<FollowerStats>);
+pub(crate) struct Follower(Mutex<FollowerStats>);
 
 impl Follower {
-    /// Records an append that was sent, and how long that took.
-    pub fn success(&self, took: Duration) {
-        self.successes(1, took);
-    }
-
     /// Records appends that were sent together, and how long that took.
-    pub fn successes(&self, count: u64, took: Duration) {
+    pub(crate) fn successes(&self, count: u64, took: Duration) {
         self.0.lock().success(count, took);
     }
 
@@ -86,22 +71,22 @@ impl Follower {
     }
 
     /// Records an append that could not be sent.
-    pub fn fail(&self) {
+    pub(crate) fn fail(&self) {
         self.0.lock().fail();
     }
 
     /// Returns a copy.
-    pub fn get(&self) -> FollowerStats {
+    pub(crate) fn get(&self) -> FollowerStats {
         self.0.lock().clone()
     }
 }
 
 /// The upper bounds of the buckets of `raftring_flush_messages`: messages per flush.
-pub const FLUSH_MESSAGES: [u64; 12] = [0, 1, 2, 4, 8, 16, 32, 64, 128, 256, 512, 1024];
+const FLUSH_MESSAGES: [u64; 12] = [0, 1, 2, 4, 8, 16, 32, 64, 128, 256, 512, 1024];
 
 /// Flushes of one kind of stream of a transport, counted by reason and by size.
 #[derive(Debug, Default)]
-pub struct Flushes {
+pub(crate) struct Flushes {
     reasons: [Counter; REASONS.len()],
     sizes: [Counter; FLUSH_MESSAGES.len() + 1],
     messages: Counter,
@@ -127,13 +112,6 @@ impl FlushCounts {
 }
 
 impl Flushes {
-    /// Counts a flush of this many messages. A flush that holds only a stream heartbeat has none.
-    pub fn add(&self, reason: usize, messages: usize) {
-        let mut counts = FlushCounts::default();
-        counts.add(reason, messages);
-        self.add_all(&counts);
-    }
-
     pub(crate) fn add_all(&self, counts: &FlushCounts) {
         let reasons = self.reasons.iter().zip(&counts.reasons);
         let sizes = self.sizes.iter().zip(&counts.sizes);
@@ -145,12 +123,12 @@ impl Flushes {
     }
 
     /// Returns the number of flushes for this reason.
-    pub fn of_reason(&self, reason: usize) -> u64 {
+    pub(crate) fn of_reason(&self, reason: usize) -> u64 {
         self.reasons[reason].get()
     }
 
     /// Iterates over the bounds, each with the number of flushes that had at most as many messages.
-    pub fn cumulative(&self) -> impl Iterator<Item = (u64, u64)> {
+    pub(crate) fn cumulative(&self) -> impl Iterator<Item = (u64, u64)> {
         FLUSH_MESSAGES.iter().zip(&self.sizes).scan(0_u64, |sum, (bound, count)| {
             *sum = sum.wrapping_add(count.get());
             Some((*bound, *sum))
@@ -158,12 +136,12 @@ impl Flushes {
     }
 
     /// Returns the number of flushes.
-    pub fn count(&self) -> u64 {
+    pub(crate) fn count(&self) -> u64 {
         self.reasons.iter().map(Counter::get).fold(0, u64::wrapping_add)
     }
 
     /// Returns the number of messages in all flushes.
-    pub fn messages(&self) -> u64 {
+    pub(crate) fn messages(&self) -> u64 {
         self.messages.get()
     }
 }
@@ -195,9 +173,11 @@ mod tests {
     #[test]
     fn flushes_are_counted_by_reason_and_size() {
         let flushes = Flushes::default();
+        let mut counts = FlushCounts::default();
         for (reason, messages) in [(0, 1), (0, 700), (1, 2049), (3, 0)] {
-            flushes.add(reason, messages);
+            counts.add(reason, messages);
         }
+        flushes.add_all(&counts);
         assert_eq!([0, 1, 2, 3].map(|reason| flushes.of_reason(reason)), [2, 1, 0, 1]);
         assert_eq!((flushes.count(), flushes.messages()), (4, 2750));
         let counts: Vec<_> = flushes.cumulative().map(|(_, count)| count).collect();

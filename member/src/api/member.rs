@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::{fmt, io};
 
 use raftring::Transport;
-use raftring::metrics::CallKind;
 
 use super::arena;
 use super::check::{CheckCall, Checked, DigestCall};
@@ -22,6 +21,7 @@ use crate::system::running::Running;
 use crate::system::start_control::StartControl;
 use crate::wire::command::{CHECK_CLIENT, CHECK_DATA, Command, Kind};
 use crate::wire::ids::ReplicaId;
+use crate::work_metrics::CallKind;
 use crate::{
     Backup, ClientId, Config, Error, Failure, Pending, Refusal, StateMachine, Status, WRITE_BYTES_MAX, url,
 };

@@ -8,7 +8,6 @@ use std::time::Duration;
 use std::{fmt, io};
 
 use raftring::Transport;
-use raftring::metrics::CallKind;
 
 use super::admin::Admin;
 use super::arena;
@@ -27,6 +26,7 @@ use crate::shards::root_state::Root;
 use crate::system::shards::running::{OpenStates, RunningShards, States};
 use crate::system::start_control::StartControl;
 use crate::wire::relay::RelayedCall;
+use crate::work_metrics::CallKind;
 use crate::{
     Backup, ClientId, Config, Failure, Member, Pending, RecoveredShard, Refusal, SHARDS_MAX, Sharded,
     SharedDatabase, Starting, Status, WRITE_BYTES_MAX, url,

@@ -15,6 +15,7 @@ use super::ports::{Executor, OwnDisk};
 use crate::apply::work::Work;
 use crate::group::status::view::View;
 use crate::group::storage::log::Log;
+use crate::metrics::Metrics;
 use crate::snapshot::base::MemberBase;
 use crate::snapshot::checkpoint::{Checkpoint, SnapshotMeta};
 use crate::wal::manifest::Manifest;
@@ -28,7 +29,10 @@ pub(crate) trait Network {
     fn forward(&mut self, leader: u64, number: u64, batch: Bytes);
     fn publish(&mut self, view: View);
     fn is_connected(&self, id: u64) -> bool;
-    fn metrics(&self) -> Option<&MemberMetrics> {
+    fn raft_metrics(&self) -> Option<&MemberMetrics> {
+        None
+    }
+    fn metrics(&self) -> Option<&Metrics> {
         None
     }
 }
@@ -127,7 +131,11 @@ impl<S: StateMachine, N: Network, L: Store> Executor<S> for BlockingExecutor<S, 
         Some(self.applier.clone())
     }
 
-    fn metrics(&self) -> Option<&MemberMetrics> {
+    fn raft_metrics(&self) -> Option<&MemberMetrics> {
+        self.network.raft_metrics()
+    }
+
+    fn metrics(&self) -> Option<&Metrics> {
         self.network.metrics()
     }
 }

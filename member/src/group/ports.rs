@@ -20,6 +20,7 @@ use crate::group::membership::conf_change_requests::ConfChangeRequest;
 use crate::group::membership::placement::Target;
 use crate::group::status::view::View;
 use crate::group::storage::log::Log;
+use crate::metrics::Metrics;
 use crate::pending::Reply;
 use crate::snapshot::base::MemberBase;
 use crate::snapshot::checkpoint::{Checkpoint, SnapshotMeta};
@@ -92,7 +93,11 @@ pub(crate) trait Executor<S: StateMachine> {
         None
     }
 
-    fn metrics(&self) -> Option<&MemberMetrics> {
+    fn raft_metrics(&self) -> Option<&MemberMetrics> {
+        None
+    }
+
+    fn metrics(&self) -> Option<&Metrics> {
         None
     }
 }

@@ -14,11 +14,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use raftring::metrics::WorkMetrics;
-
 use crate::error::lock;
 use crate::group::delay::{DelayMeter, SharedMeter};
 use crate::group::status::view::View;
+use crate::metrics::Metrics;
 use crate::pending::Calls;
 use crate::shards::health::member_reports::{LastReports, MemberReports};
 use crate::shards::storage::budget::Budget;
@@ -37,7 +36,7 @@ pub(crate) struct ReplicaRegistry {
     volume_bytes: u64,
     log_bytes: AtomicU64,
     meter: SharedMeter,
-    work: Arc<WorkMetrics>,
+    metrics: Arc<Metrics>,
     journal_hangs: AtomicBool,
     /// For each shard, the time for its queries minus the time since this member's start, in microseconds. It is 0 while
     /// that time is not known.
@@ -170,7 +169,7 @@ impl ReplicaRegistry {
             volume_bytes,
             log_bytes: 0.into(),
             meter: DelayMeter::shared(config.tick()),
-            work: Arc::default(),
+            metrics: Arc::default(),
             journal_hangs: false.into(),
             clock_offsets: (0..config.shards).map(|_| 0.into()).collect(),
             drained_shards: 0.into(),
@@ -269,8 +268,8 @@ impl ReplicaRegistry {
         &self.meter
     }
 
-    pub(crate) const fn work(&self) -> &Arc<WorkMetrics> {
-        &self.work
+    pub(crate) const fn metrics(&self) -> &Arc<Metrics> {
+        &self.metrics
     }
 
     /// The size of the journal and the own logs, as last measured.

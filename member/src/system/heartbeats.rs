@@ -21,6 +21,7 @@ use crate::Failure;
 use crate::error::lock;
 use crate::group::delay;
 use crate::limits::{ELECTION_TICKS, RECENT_TICKS};
+use crate::metrics::Metrics;
 use crate::wire::health;
 
 /// The handle of the repeating thread, which exits when the handle is dropped.
@@ -38,7 +39,12 @@ struct LastSent {
 }
 
 impl Heartbeats {
-    pub(super) fn start(transport: Transport, tick: Duration, pings: Pings) -> Result<Self, Failure> {
+    pub(super) fn start(
+        transport: Transport,
+        tick: Duration,
+        pings: Pings,
+        metrics: Arc<Metrics>,
+    ) -> Result<Self, Failure> {
         let last = Arc::<Mutex<LastSent>>::default();
         let (keep_alive, ended) = channel();
         let shared_last = Arc::clone(&last);
@@ -56,7 +62,7 @@ impl Heartbeats {
                 let mut last = lock(&shared_last);
                 let due = last.tick();
                 if last.ticks > RECENT_TICKS + 1 {
-                    transport.metrics().member.report_can_lose_voter(false);
+                    metrics.clear_can_lose_voter();
                 }
                 drop(last);
                 let _ = transport.send(due.into_iter().filter_map(|message| from_raft_rs(message).ok()));
@@ -156,7 +162,8 @@ mod tests {
         leader.until_active(follower.id()).wait(long).expect("a connection");
         let tick = Duration::from_millis(100);
         let pings = Pings { meter: delay::DelayMeter::shared(tick), began: std::time::Instant::now() };
-        let heartbeats = Heartbeats::start(Transport::clone(&leader), tick, pings).expect("a thread");
+        let heartbeats =
+            Heartbeats::start(Transport::clone(&leader), tick, pings, Arc::default()).expect("a thread");
         heartbeats.note_sent(&[message(MessageType::MsgHeartbeat, 2, 5)]);
         heartbeats.note_running(false);
         assert_eq!(received.recv_timeout(long).expect("a heartbeat").commit(), 5);

@@ -3,16 +3,18 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use raftring::metrics::{ListedMember, MemberStorage, ShardCounts, SpreadCounts, WorkLevels};
-use raftring::{MemberId, SnapshotHandle, Transport};
+use raftring::{MemberId, SnapshotHandle};
 
 use super::load::Load;
+use super::room::Room;
 use super::shared::Shared;
 use crate::error::lock;
 use crate::group::status::obstacle::MoveObstacle;
 use crate::group::status::view::{ShardHealth, View};
+use crate::metrics::{Health, ListedMember, ShardCounts, SpreadCounts, StorageLevels};
 use crate::rules::Rule;
 use crate::stopwatch::WorkDone;
+use crate::work_metrics::WorkLevels;
 use crate::{Problem, StateMachine};
 
 /// The time between two log lines about a long transfer or restore.
@@ -42,26 +44,24 @@ pub(super) struct Meter {
     timed: WorkDone,
     query_time: Duration,
     query_time_until: Duration,
+    /// The time of the last backup, which is still exported when the history has forgotten it.
+    last_backup_micros: Option<u64>,
 }
 
 impl Meter {
-    pub(super) fn report<S: StateMachine>(&mut self, transport: &Transport, view: &View, shared: &Shared<S>) {
+    pub(super) fn report<S: StateMachine>(&mut self, view: &View, room: &mut Room, shared: &Shared<S>) {
         self.transfers.retain(|transfer| transfer.outcome().is_none());
         let load = self.load(view, shared);
         self.time_calls(load.done, view, shared);
-        shared.work.report(levels_of(&load, shared));
-        let mut storage = MemberStorage::default();
-        storage.log_bytes = view.log_bytes;
-        storage.unsent_bytes = self.transfers.iter().map(|it| it.size().saturating_sub(it.sent())).sum();
-        storage.unsent_bytes += load.unsent_bytes;
-        storage.unrestored_bytes = load.unrestored_bytes;
-        transport.metrics().member.report_storage(storage);
-        transport.metrics().member.report_can_lose_voter(view.can_lose_voter);
-        transport.metrics().member.report_members(list_members(view, &load));
-        if let Some(health) = &view.shards {
-            transport.metrics().member.report_shards(counts_of(health));
-        }
-        transport.metrics().member.report_problems(view.problems.iter().map(Problem::kind));
+        shared.metrics.work.report(levels_of(&load, shared));
+        let unsent_bytes: u64 = self.transfers.iter().map(|it| it.size().saturating_sub(it.sent())).sum();
+        let storage = StorageLevels {
+            log_bytes: view.log_bytes,
+            unsent_bytes: unsent_bytes + load.unsent_bytes,
+            unrestored_bytes: load.unrestored_bytes,
+        };
+        self.last_backup_micros = lock(&shared.history).last_backup().or(self.last_backup_micros);
+        shared.metrics.report(self.health(view, &load, room), storage);
         self.log_new_problems(view, &shared.config.logger);
 
         let is_busy = view.is_restoring || !self.transfers.is_empty();
@@ -80,6 +80,24 @@ impl Meter {
         }
         if view.is_restoring {
             slog::info!(logger, "restoring a snapshot: {} bytes are left", storage.unrestored_bytes);
+        }
+    }
+
+    fn health(&self, view: &View, load: &Load, room: &mut Room) -> Health {
+        let (room_bytes, snapshot_size_bytes) = room.last(view.snapshot_bytes);
+        let mut problems = BTreeMap::new();
+        for problem in &view.problems {
+            *problems.entry(problem.kind()).or_default() += 1;
+        }
+        Health {
+            members: list_members(view, load),
+            can_lose_voter: view.can_lose_voter,
+            is_superseded: view.is_superseded,
+            last_backup_seconds: self.last_backup_micros.map(|micros| micros / 1_000_000),
+            snapshot_room_bytes: view.shard_room.map_or(room_bytes, |shard_room| shard_room.min(room_bytes)),
+            snapshot_size_bytes,
+            shards: view.shards.as_deref().map(counts_of),
+            problems,
         }
     }
 
@@ -136,51 +154,48 @@ impl Meter {
 }
 
 fn levels_of<S: StateMachine>(load: &Load, shared: &Shared<S>) -> WorkLevels {
-    let mut levels = WorkLevels::default();
-    levels.applied_writes = load.done.writes;
-    levels.apply_time = load.done.apply_time;
-    levels.read_time = load.done.read_time;
-    levels.unapplied_entries = load.unapplied_entries;
-    levels.unapplied_bytes = load.unapplied_bytes;
-    levels.delays = lock(&shared.meter).parts();
-    levels
+    WorkLevels {
+        applied_writes: load.done.writes,
+        apply_time: load.done.apply_time,
+        read_time: load.done.read_time,
+        unapplied_entries: load.unapplied_entries,
+        unapplied_bytes: load.unapplied_bytes,
+        delays: lock(&shared.meter).parts(),
+    }
 }
 
 fn counts_of(health: &ShardHealth) -> ShardCounts {
-    let mut counts = ShardCounts::default();
-    counts.all = health.count.into();
-    counts.led = health.led.into();
-    counts.leaderless = health.leaderless.len() as u64;
-    counts.under_replicated = health.under_replicated.len() as u64;
-    counts.failed = health.failed.len() as u64;
-    counts.spread = (health.replicas > 0).then(|| spread_counts_of(health));
-    counts
+    ShardCounts {
+        all: health.count.into(),
+        led: health.led.into(),
+        leaderless: health.leaderless.len() as u64,
+        under_replicated: health.under_replicated.len() as u64,
+        failed: health.failed.len() as u64,
+        spread: (health.replicas > 0).then(|| spread_counts_of(health)),
+    }
 }
 
 fn spread_counts_of(health: &ShardHealth) -> SpreadCounts {
-    let mut counts = SpreadCounts::default();
-    counts.local = health.local.len() as u64;
-    counts.moving = health.moving.len() as u64;
-    counts.moves_left = health.moves_left as u64;
-    counts.absent_members = health.absent.len() as u64;
-    counts.is_suspended = health.suspended_until.is_some();
-    counts.is_blocked = health.obstacle.is_some_and(|obstacle| obstacle != MoveObstacle::Suspended);
-    counts
+    SpreadCounts {
+        local: health.local.len() as u64,
+        moving: health.moving.len() as u64,
+        moves_left: health.moves_left as u64,
+        absent_members: health.absent.len() as u64,
+        is_suspended: health.suspended_until.is_some(),
+        is_blocked: health.obstacle.is_some_and(|obstacle| obstacle != MoveObstacle::Suspended),
+    }
 }
 
 fn list_members(view: &View, load: &Load) -> Vec<ListedMember> {
     let members = view.membership.members.iter().map(|(id, member)| {
-        let mut listed = ListedMember::default();
-        listed.id = MemberId(*id);
-        listed.url.clone_from(&member.url);
-        listed.role = match (member.is_voter, member.is_read_replica) {
+        let role = match (member.is_voter, member.is_read_replica) {
             (true, _) => "voter",
             (false, false) => "learner",
             (false, true) => "replica",
         };
         let peer = view.peers.iter().find(|peer| peer.url == member.url && peer.is_lag_known);
-        listed.lag = peer.map(|peer| peer.lag).max(load.lags.get(id).copied());
-        listed
+        let lag = peer.map(|peer| peer.lag).max(load.lags.get(id).copied());
+        ListedMember { id: MemberId(*id), url: member.url.clone(), role, lag }
     });
     members.collect()
 }

@@ -8,7 +8,6 @@ use std::time::Instant;
 use std::{io, mem};
 
 use bytes::Bytes;
-use raftring::metrics::{CallKind, WorkMetrics};
 use raftring::raft_rs::Inbox;
 use raftring::{Cores, CoresConfig, Routes, Transport};
 
@@ -43,6 +42,7 @@ use crate::snapshot::snapshot_file;
 use crate::wire::command::{Command, Kind};
 use crate::wire::hello::Identity;
 use crate::wire::history::EventKind;
+use crate::work_metrics::{CallKind, WorkMetrics};
 use crate::{
     ClientId, Config, Error, Failure, MEMBERS_MAX, Pending, Refusal, StartProgress, StateMachine, Status, url,
 };
@@ -145,12 +145,12 @@ impl<S: StateMachine> Running<S> {
         routes: Arc<dyn OperatorRoutes<S>>,
         shard_hooks: Option<Arc<dyn ShardHooks>>,
     ) -> Result<Self, Failure> {
-        let work = shard_hooks.as_ref().map_or_else(Arc::default, |hooks| hooks.work());
-        let calls = Calls::with_metrics(&work);
+        let metrics = shard_hooks.as_ref().map_or_else(Arc::default, |hooks| hooks.metrics());
+        let calls = Calls::with_metrics(&metrics.work);
         let identity = start.log.manifest.base.identity.clone();
         let shared = Arc::new(Shared {
-            submitter: Submitter::new(config.timeout, false, &work),
-            work,
+            submitter: Submitter::new(config.timeout, false, &metrics.work),
+            metrics,
             history: shard_hooks.as_ref().map_or_else(Arc::default, |hooks| hooks.history()),
             observer: Mutex::new(Observer::new(identity.id, &identity.url, config.election_timeout)),
             meter: shard_hooks
@@ -283,7 +283,7 @@ impl<S: StateMachine> Running<S> {
     }
 
     pub(crate) fn work(&self) -> &WorkMetrics {
-        &self.shared.work
+        &self.shared.metrics.work
     }
 
     pub(crate) fn history(&self) -> &SharedHistory {

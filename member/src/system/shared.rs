@@ -8,7 +8,6 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use futures_channel::oneshot;
-use raftring::metrics::WorkMetrics;
 use raftring::raft_rs::Inbox;
 use raftring::{MemberId, Responder, Routes, Transport};
 
@@ -24,6 +23,7 @@ use crate::group::history::SharedHistory;
 use crate::group::history::observer::Observer;
 use crate::group::ports::Input;
 use crate::group::status::view::View;
+use crate::metrics::Metrics;
 use crate::wire::hello::Identity;
 use crate::{Config, Failure, Pending, StateMachine, Status};
 
@@ -34,7 +34,7 @@ pub(crate) trait ShardHooks: Send + Sync {
     fn report_refused(&self, member: MemberId);
     /// The meter that the root group shares with the shards.
     fn meter(&self) -> SharedMeter;
-    fn work(&self) -> Arc<WorkMetrics>;
+    fn metrics(&self) -> Arc<Metrics>;
 
     /// The history that the root group's state machine keeps.
     fn history(&self) -> SharedHistory;
@@ -66,7 +66,7 @@ pub(super) struct Shared<S: StateMachine> {
     pub(super) submitter: Arc<Submitter>,
     pub(super) progress: Arc<Progress>,
     pub(super) meter: SharedMeter,
-    pub(super) work: Arc<WorkMetrics>,
+    pub(super) metrics: Arc<Metrics>,
     pub(super) history: SharedHistory,
     pub(super) observer: Mutex<Observer>,
     /// The message about the first received snapshot that did not fit on the disk.

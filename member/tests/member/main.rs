@@ -20,6 +20,7 @@ mod local;
 mod logging;
 mod machines;
 mod membership;
+mod metric_names;
 mod monitoring;
 mod moves;
 mod opening;

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use bytes::Bytes;
 use raftring::Transport;
-use raftring::metrics::{self, CallOutcome, Families, WorkMetrics};
+use raftring::metrics::{self, Families};
 use serde_json::json;
 
 use super::detail::{Detail, Events, ToldEvent};
@@ -16,6 +16,7 @@ use super::status_report::{Finding, Move, Peer, Report, Shards, Spread};
 use crate::error::lock;
 use crate::group::status::problem::Details;
 use crate::wire::history::Event;
+use crate::work_metrics::{CallOutcome, WorkMetrics};
 use crate::{Config, Member, MoveObstacle, Problem, ShardHealth, StartProgress, StateMachine, Status};
 
 /// The most events in one response.

@@ -18,12 +18,12 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftring::metrics::{CallKind, WorkMetrics};
 
 use crate::error::lock;
 use crate::pending::{Calls, Reply};
 use crate::rules::Rule;
 use crate::wire::command::SUBMIT_NUMBERS;
+use crate::work_metrics::{CallKind, WorkMetrics};
 use crate::{ClientId, Error, Pending, Refusal};
 
 /// A submission begins no attempt after this many times `Config::timeout`.

@@ -164,7 +164,7 @@ impl<S: StateMachine> raft_rs::Member for Node<S> {
     }
 
     fn metrics(&self) -> Option<&MemberMetrics> {
-        self.executor.metrics()
+        self.executor.raft_metrics()
     }
 
     fn leadership_changed(&mut self, _: &SoftState) {

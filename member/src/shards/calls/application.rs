@@ -42,9 +42,9 @@ pub(crate) struct ShardCalls<S: Sharded> {
 
 impl<S: Sharded> ShardCalls<S> {
     pub(crate) fn new(router: Arc<Router<S>>, root: Arc<dyn RootGroup>) -> Self {
-        let all = Calls::with_metrics(router.registry().work());
+        let all = Calls::with_metrics(&router.registry().metrics().work);
         let sender = Arc::new(CallSender::new(Arc::clone(&router), Arc::clone(&root), Arc::clone(&all)));
-        let submitter = Submitter::new(router.config().timeout, true, router.registry().work());
+        let submitter = Submitter::new(router.config().timeout, true, &router.registry().metrics().work);
         Self { router, root, all, waits: Arc::default(), sender, submitter }
     }
 

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raftring::metrics::CallKind;
 
 use super::parked_writes::{ParkedWrites, Ticket};
 use super::relay::ShardCall;
@@ -18,6 +17,7 @@ use crate::shards::router::Router;
 use crate::shards::worker::traffic::ShardEvent;
 use crate::wire::command::{Command, Kind, SUBMIT_NUMBERS};
 use crate::wire::relay::RelayedCall;
+use crate::work_metrics::CallKind;
 use crate::{ClientId, Error, Pending, Refusal, Sharded};
 
 /// A call that `Calls` has counted. Without a `Reply` it was refused.

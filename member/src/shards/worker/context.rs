@@ -184,7 +184,7 @@ impl<S: Sharded> WorkerContext<S> {
     /// Adds a batch of calls for a shard's leader to the outputs.
     pub(crate) fn relay(&mut self, shard: u16, route: Route, has_queries: bool, calls: Vec<RelayedCall>) {
         self.last_relayed = self.next_relay_number();
-        self.registry.work().count_relayed(calls.len() as u64);
+        self.registry.metrics().work.count_relayed(calls.len() as u64);
         let head = RelayHead {
             shard: shard.into(),
             term: route.term,

@@ -295,7 +295,7 @@ impl<S: Sharded> Appliers<S> {
     }
 
     fn report(&self, shard: u16, report: Result<Report, Failure>, began: Instant) {
-        let metrics = &self.transport.metrics().member;
+        let metrics = self.router.registry().metrics();
         match &report {
             Ok(Report::Checkpoint(checkpoint)) => {
                 if let Some(bytes) = checkpoint.file_bytes {

@@ -6,7 +6,6 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use raftring::metrics::WorkMetrics;
 use raftring::raft_rs::Inbox;
 use raftring::{Message, Origin, Raft, Responder, SinkError, SnapshotSink, SnapshotStatus};
 
@@ -16,6 +15,7 @@ use crate::group::delay::SharedMeter;
 use crate::group::history::SharedHistory;
 use crate::group::status::view::View;
 use crate::group::time::Now;
+use crate::metrics::Metrics;
 use crate::shards::registry::ReplicaRegistry;
 use crate::shards::router::{Inboxes, Respond, Router, Signal};
 use crate::shards::worker::traffic::{ShardEvent, WorkerInput};
@@ -163,8 +163,8 @@ impl<S: Sharded> ShardHooks for Runtime<S> {
         Arc::clone(self.router.registry().meter())
     }
 
-    fn work(&self) -> Arc<WorkMetrics> {
-        Arc::clone(self.router.registry().work())
+    fn metrics(&self) -> Arc<Metrics> {
+        Arc::clone(self.router.registry().metrics())
     }
 
     fn history(&self) -> SharedHistory {

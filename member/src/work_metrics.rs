@@ -1,11 +1,12 @@
-//! The work of a durable member, in all its shards: the calls of its application, and the time of its state machines.
+//! The work of a member, in all its shards: the calls of its application, and the time of its state machines.
 
+use std::sync::Mutex;
 use std::time::Duration;
 
-use super::family::{Families, Kind, Value};
-use super::number::{Counter, Histogram};
-use crate::id::MemberId;
-use crate::sync::Mutex;
+use raftring::MemberId;
+use raftring::metrics::{Counter, Families, Histogram, Kind, Value};
+
+use crate::error::lock;
 
 /// Upper bounds of the buckets of `raftring_member_call_seconds`. The last one is above a call's default timeout.
 const CALL_SECONDS: [f64; 17] = [
@@ -21,7 +22,7 @@ const OUTCOMES: [&str; 3] = ["ok", "refused", "unknown"];
 
 /// What a call of the application does.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum CallKind {
+pub(crate) enum CallKind {
     /// It writes, with one attempt.
     Write,
     /// It repeats a write until the outcome is certain.
@@ -32,7 +33,7 @@ pub enum CallKind {
 
 /// How a call has ended.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum CallOutcome {
+pub(crate) enum CallOutcome {
     /// It has had its effect.
     Ok,
     /// It has had no effect.
@@ -43,25 +44,24 @@ pub enum CallOutcome {
 
 /// What the state machines of a member have done and have left to do, and what a write would wait for.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
-pub struct WorkLevels {
+pub(crate) struct WorkLevels {
     /// The writes that were applied.
-    pub applied_writes: u64,
+    pub(crate) applied_writes: u64,
     /// The time that those have taken.
-    pub apply_time: Duration,
+    pub(crate) apply_time: Duration,
     /// The time that reads and queries have taken.
-    pub read_time: Duration,
+    pub(crate) read_time: Duration,
     /// The entries that are committed and not applied.
-    pub unapplied_entries: u64,
+    pub(crate) unapplied_entries: u64,
     /// The bytes of the entries that wait for a state machine.
-    pub unapplied_bytes: u64,
+    pub(crate) unapplied_bytes: u64,
     /// The name of each part of the member's delay, and its length.
-    pub delays: Vec<(&'static str, Duration)>,
+    pub(crate) delays: Vec<(&'static str, Duration)>,
 }
 
 /// The metrics of a member's work. They exist before its transport, which then exports them.
 #[derive(Debug)]
-pub struct WorkMetrics {
+pub(crate) struct WorkMetrics {
     calls: [[Counter; OUTCOMES.len()]; KINDS.len()],
     latencies: [Histogram<{ CALL_SECONDS.len() }>; KINDS.len()],
     relayed_calls: Counter,
@@ -82,44 +82,44 @@ impl Default for WorkMetrics {
 impl WorkMetrics {
     /// Counts a call that has ended.
     #[inline]
-    pub fn count_call(&self, kind: CallKind, outcome: CallOutcome) {
+    pub(crate) fn count_call(&self, kind: CallKind, outcome: CallOutcome) {
         self.calls[kind as usize][outcome as usize].add(1);
     }
 
     /// Records the latency of a call that stands for `weight` calls.
-    pub fn observe_call(&self, kind: CallKind, took: Duration, weight: u32) {
+    pub(crate) fn observe_call(&self, kind: CallKind, took: Duration, weight: u32) {
         self.latencies[kind as usize].observe_many(took, weight);
     }
 
     /// Counts calls that were sent to the leader of their shard.
-    pub fn count_relayed(&self, calls: u64) {
+    pub(crate) fn count_relayed(&self, calls: u64) {
         self.relayed_calls.add(calls);
     }
 
     /// Replaces the levels.
-    pub fn report(&self, levels: WorkLevels) {
-        *self.levels.lock() = levels;
+    pub(crate) fn report(&self, levels: WorkLevels) {
+        *lock(&self.levels) = levels;
     }
 
     /// Returns the levels of the last report.
-    pub fn levels(&self) -> WorkLevels {
-        self.levels.lock().clone()
+    pub(crate) fn levels(&self) -> WorkLevels {
+        lock(&self.levels).clone()
     }
 
     /// Returns the number of calls of any kind that have ended with this outcome.
-    pub fn calls(&self, outcome: CallOutcome) -> u64 {
+    pub(crate) fn calls(&self, outcome: CallOutcome) -> u64 {
         self.calls.iter().map(|by_outcome| by_outcome[outcome as usize].get()).sum()
     }
 
     /// Returns the number of calls of any kind in the histograms, and the sum of their latencies in seconds.
-    pub fn timed_calls(&self) -> (u64, f64) {
+    pub(crate) fn timed_calls(&self) -> (u64, f64) {
         let count = self.latencies.iter().map(Histogram::count).sum();
         (count, self.latencies.iter().map(Histogram::sum_seconds).sum())
     }
 }
 
-/// A transport without a durable member exports these metrics without samples.
-pub(super) fn export(work: Option<&WorkMetrics>, families: &mut Families, local: MemberId) {
+/// Without `work`, these metrics have no samples.
+pub(crate) fn export(work: Option<&WorkMetrics>, families: &mut Families, local: MemberId) {
     let help = "Calls of the application that have ended.";
     families.begin(Kind::Counter, "raftring_member_calls_total", &["Local", "Kind", "Outcome"], help);
     for (kind, by_outcome) in KINDS.iter().zip(work.iter().flat_map(|work| &work.calls)) {
