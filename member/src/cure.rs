@@ -85,7 +85,7 @@ pub enum Cure {
         /// The URL of that member, or `None` for this member.
         url: Option<String>,
     },
-    /// Restart the members of earlier releases of this library with a later one.
+    /// Upgrade all members to release 0.9.0 of this library first, or stop them all.
     UpgradeMembers,
     /// Run a release of the application with a higher [`app_version`](crate::Config::app_version).
     UpgradeProgram,
@@ -219,7 +219,7 @@ impl fmt::Display for Cure {
             Self::AddCertificate { url } => &format!("restart {url} with a certificate"),
             Self::Upgrade { url: Some(url) } => &format!("upgrade {url}"),
             Self::Upgrade { url: None } => "upgrade this member",
-            Self::UpgradeMembers => "upgrade the members of earlier releases",
+            Self::UpgradeMembers => "first upgrade all members to 0.9.0, or stop them all",
             Self::UpgradeProgram => "run a later release of the program",
             Self::UseSpreadShards => "use a cluster with spread shards",
             Self::RepairNetwork => "repair the network",

@@ -273,12 +273,7 @@ impl Refusal {
                 [Cure::ReadLogs, Cure::ChooseVoter],
             )
             .advise("see its log, or choose another voter"),
-            Self::Outdated(url) => Diagnosis::new(
-                "outdated",
-                format!("{url} runs an earlier release, which does not have this call"),
-                [Cure::Upgrade { url: Some(url.clone()) }],
-            )
-            .advise("upgrade it first"),
+            Self::Outdated(url) => outdated(url),
             Self::UrlInUse => Diagnosis::new(
                 "url_in_use",
                 "another member has the new URL, or is moving there",
@@ -481,10 +476,10 @@ impl Refusal {
             ),
             Self::NotAllUpgraded => Diagnosis::new(
                 "not_all_upgraded",
-                "a member is down, or runs raftring 0.4.0 or earlier",
-                [Cure::StartMembers, Cure::UpgradeMembers],
+                "a member is down, so its release is not known",
+                [Cure::StartMembers],
             )
-            .advise("start or upgrade it first"),
+            .advise("start or remove it first"),
         }
     }
 }
@@ -667,8 +662,18 @@ impl Failure {
             )
             .continue_with(format!(", and this program supports only versions up to {supported}"))
             .advise("run a later release of the program"),
+            Self::Outdated(url) => outdated(url),
         }
     }
+}
+
+fn outdated(url: &str) -> Diagnosis {
+    Diagnosis::new(
+        "outdated",
+        format!("{url} runs a release of raftring before 0.9.0"),
+        [Cure::UpgradeMembers],
+    )
+    .advise("first upgrade all members to 0.9.0, or stop them all")
 }
 
 fn correct(setting: &str) -> Cure {

@@ -114,6 +114,7 @@ pub(crate) fn failures() -> Vec<Failure> {
         Failure::Elsewhere(text()),
         Failure::Layout(text()),
         Failure::AppVersion { needed: 2, supported: 1 },
+        Failure::Outdated(text()),
     ]
 }
 

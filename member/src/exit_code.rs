@@ -54,6 +54,7 @@ impl Failure {
             | Self::NotJoined(_)
             | Self::Open(_)
             | Self::OtherUrl(_)
+            | Self::Outdated(_)
             | Self::Panicked(_)
             | Self::Restore(_)
             | Self::Start(_)

@@ -52,8 +52,6 @@ pub(crate) enum Rule {
     ReadIndexIsCommitted,
     /// The term and the commit index are published for read rounds before a message or the applier reveals them.
     StateIsPublishedFirst,
-    /// A leader whose raft thread has hung for an election timeout begins no read round.
-    HungLeaderBeginsNoRound,
     /// The state machine gets writes, reads and snapshot requests in one order.
     WorkIsInOrder,
     /// A copy that has changed is no snapshot, and writes that a restored state has are not applied again.
@@ -102,8 +100,6 @@ pub(crate) enum Rule {
     TimeAdvances,
     /// A cluster switches to a protocol only when all its members speak it.
     AllSpeakProtocol,
-    /// A member that does not speak the cluster's protocol is not admitted.
-    JoinerSpeaksProtocol,
     /// A fenced write is not proposed to the leader of a later term.
     FencedWriteKeepsItsTerm,
     /// A read replica never becomes a voter.
@@ -130,7 +126,7 @@ pub(crate) enum Rule {
     StoppingVoterIsNotCounted,
     /// The status of a member whose raft thread hangs does not stay healthy.
     OldViewExpires,
-    /// A URL change begins only if all members that are known to run can follow it.
+    /// A URL change to https begins only if all members that are known to run have a certificate.
     AllCanFollowMove,
     /// A member that has applied a URL change still knows of the change at its next start.
     MoveIsDurable,

@@ -117,10 +117,8 @@ impl Rates {
 }
 
 fn measure_member(client: &Client, address: &str) -> Result<MemberActivity, Problem> {
-    let fetch = || match fetch_in_detail(client, address)? {
-        Report { start, detail: Some(detail), .. } => Ok((start, detail)),
-        _ => Err(Exit::Refused.because("it runs 0.5.0 or earlier, and reports no load")),
-    };
+    let fetch =
+        || fetch_in_detail(client, address).map(|report| (report.start, report.detail.unwrap_or_default()));
     let (start, before) = fetch()?;
     thread::sleep(INTERVAL);
     let (last_start, after) = fetch()?;

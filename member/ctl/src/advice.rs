@@ -5,7 +5,7 @@ use raftring_member::status_report::{ClusterKind, Finding};
 use serde::Deserialize;
 use serde_json::Value;
 
-/// The fields that a member sends beside the `message` of a refusal. A member of 0.4.0 sends none.
+/// The fields that a member sends beside the `message` of a refusal.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Diagnosis {
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn the_message_of_an_earlier_or_a_later_release_is_shown_as_it_is() {
+    fn a_message_without_a_known_cure_is_shown_as_it_is() {
         let message = "no member has this URL: `status()` lists them";
         let describe = |json| {
             let diagnosis: Diagnosis = serde_json::from_value(json).expect("valid");

@@ -5,13 +5,11 @@ use serde_json::json;
 use crate::changes::send;
 use crate::client::Client;
 use crate::exit::Problem;
-use crate::outdated::refuse_outdated;
 use crate::output::Output;
 use crate::survey::Survey;
 
 pub(crate) fn hold(client: &Client, out: &Output) -> Result<(), Problem> {
     let survey = Survey::take(client)?;
-    refuse_outdated(&survey)?;
     send(client, &survey, None, &json!({"call": "hold-version"}))?;
     // The cluster may have switched just before the hold.
     let survey = survey.renew(client).unwrap_or(survey);
@@ -25,7 +23,6 @@ pub(crate) fn hold(client: &Client, out: &Output) -> Result<(), Problem> {
 
 pub(crate) fn release(client: &Client, out: &Output) -> Result<(), Problem> {
     let survey = Survey::take(client)?;
-    refuse_outdated(&survey)?;
     send(client, &survey, None, &json!({"call": "release-version"}))?;
     let version = survey.view.cluster_app_version.unwrap_or(0);
     let done = format!(
@@ -38,7 +35,7 @@ pub(crate) fn release(client: &Client, out: &Output) -> Result<(), Problem> {
 /// Returns `None` for an application that has no versions.
 pub(crate) fn summary(survey: &Survey) -> Option<String> {
     let version = survey.view.cluster_app_version?;
-    let supported = |url: &String| survey.find(url).ok().and_then(|(_, report)| report.app_version);
+    let supported = |url: &String| survey.find(url).ok().map(|(_, report)| report.app_version);
     let highest = survey.members().into_iter().filter_map(supported).max().unwrap_or(0);
     let mut awaited = survey.members();
     awaited.retain(|url| supported(url).is_none_or(|supported| supported <= version));

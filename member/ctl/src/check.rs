@@ -16,7 +16,6 @@ use crate::changes::send;
 use crate::client::{Client, RETRY_PAUSE};
 use crate::exit::{Exit, Problem};
 use crate::operation::{Operation, Outcome, Setback, at_any_member};
-use crate::outdated::refuse_outdated;
 use crate::output::{Output, escape, note};
 use crate::recover_shards::read_shards;
 use crate::shard_calls::{Sources, each_shard, lock, run_when_free};
@@ -71,7 +70,6 @@ type Responder<'a> = (&'a String, &'a Report);
 
 pub(crate) fn run(client: &Client, out: &Output, lists: &[String]) -> Result<(), Problem> {
     let survey = Survey::take(client)?;
-    refuse_outdated(&survey)?;
     let verdicts = match survey.view.shard_count() {
         None if lists.is_empty() => {
             let id = new_id();
@@ -336,7 +334,7 @@ fn vouch_for_copies(client: &Client, survey: &Survey, verdict: &Verdict) {
     }
 }
 
-/// The table takes all changes at once. Without shards, and in release 0.5.0, each member stores its own.
+/// The table takes all changes at once. Without shards, each member stores its own.
 fn store(
     client: &Client,
     survey: &Survey,
@@ -345,7 +343,7 @@ fn store(
 ) -> Result<(), Problem> {
     let Verdict { shard, index, .. } = verdict;
     let differs = |url: &String| verdict.different.contains(url);
-    if survey.reports().all(|(_, report)| report.stores_verdicts()) {
+    if shard.is_some() {
         let judged = verdict.replicas.iter().filter(|(url, (it, _))| !it.is_marked || changes.contains(url));
         let ids = |is_different| {
             Vec::from_iter(

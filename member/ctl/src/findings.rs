@@ -12,7 +12,7 @@ const OF_ZONES: [&str; 4] = ["missing_zone", "similar_zones", "zone_holds_root_g
 
 const OF_SLOW_MEMBERS: [&str; 4] = ["hung_disk", "hung_state_machine", "lagging_member", "slow_member"];
 
-/// Each member reports its own full disk, also in release 0.4.0.
+/// Each member reports its own full disk.
 const SHOWN_ELSEWHERE: &str = "full_disk";
 
 pub(crate) struct Findings<'a> {

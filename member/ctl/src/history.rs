@@ -36,11 +36,9 @@ impl HistoryReader {
         let is_shared = survey.view.shards.is_some();
         let mut sources =
             Vec::from_iter(survey.members().into_iter().filter_map(|url| survey.find(url).ok()));
-        sources.retain(|(_, report)| report.last_event.is_some());
         sources.sort_by_key(|(_, report)| std::cmp::Reverse(report.last_event));
 
-        let mut problem =
-            Some(Exit::Refused.because("members of 0.5.0 and earlier keep no history: upgrade one"));
+        let mut problem = Some(Exit::Unreachable.because("no member responds: see `raftring-ctl status`"));
         let mut news = Vec::new();
         for (address, report) in sources {
             match self.fetch(client, address, report) {
@@ -63,11 +61,10 @@ impl HistoryReader {
     fn fetch(&mut self, client: &Client, address: &str, report: &Report) -> Result<Vec<ToldEvent>, Problem> {
         let cursor = self.cursors.get(&report.url).filter(|(start, _)| *start == report.start);
         // A snapshot from a member with a shorter history lowers the numbers.
-        let mut after =
-            cursor.map(|(_, number)| *number).filter(|it| Some(*it) <= report.last_event).unwrap_or(0);
+        let mut after = cursor.map(|(_, number)| *number).filter(|it| *it <= report.last_event).unwrap_or(0);
         let mut all = Vec::new();
         for _ in 0..PAGES_MAX {
-            if Some(after) >= report.last_event {
+            if after >= report.last_event {
                 break;
             }
             let reply = get_patiently(client, address, &format!("/events?after={after}"))?;
@@ -106,15 +103,6 @@ impl HistoryReader {
 /// Says what the history of this cluster may lack.
 pub(crate) fn gaps(survey: &Survey) -> Vec<String> {
     let mut gaps = Vec::new();
-    let keeps_none = |url: &&String| survey.find(url).is_ok_and(|(_, report)| report.last_event.is_none());
-    for url in survey.members().into_iter().filter(keeps_none) {
-        let leads_root = survey.view.shards.is_some() && survey.view.leader.as_ref() == Some(url);
-        let more =
-            if leads_root { ", and while it leads the root group also members and problems" } else { "" };
-        gaps.push(format!(
-            "{url} runs 0.5.0 or earlier, so the history lacks its starts and the calls at it{more}"
-        ));
-    }
     if survey.view.shards.is_none() {
         gaps.push("without shards, each member remembers only what has happened since its start".to_owned());
     } else if survey.view.leader.is_none() {

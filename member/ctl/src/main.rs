@@ -24,7 +24,6 @@ mod interrupt;
 mod log;
 mod offline;
 mod operation;
-mod outdated;
 mod output;
 mod pace;
 mod page;

@@ -61,13 +61,13 @@ pub(crate) struct Outcome {
     pub(crate) term: u64,
     /// After a check, this is the digest at `index`, in hexadecimal.
     pub(crate) digest: Option<String>,
-    /// The id of the replica with that digest. Release 0.5.0 sends none.
+    /// The id of the replica with that digest.
     pub(crate) replica: Option<u64>,
     /// The replica counts as different.
     pub(crate) marked: bool,
     /// The replica was copied from another one, and its answers have not agreed with those of all the others since.
     pub(crate) copy: bool,
-    /// The id of the replica of which this one is a copy, until a check vouches for it. Release 0.6.0 sends only `copy`.
+    /// The id of the replica of which this one is a copy, until a check vouches for it. A copy that 0.6.0 has made names none.
     pub(crate) source: Option<u64>,
 }
 
@@ -111,9 +111,7 @@ pub(crate) fn at_any_member<T>(
     let (mut tried, mut skipped) = (None, None);
     for (address, report) in in_order(client, survey, last) {
         match Operation::new(client, address, report) {
-            Err(problem) => {
-                skipped = skipped.filter(|_| report.is_old()).or_else(|| Some(problem.at_member(address)))
-            }
+            Err(problem) => skipped = Some(problem.at_member(address)),
             Ok(operation) => {
                 if let Some(Problem { message, .. }) = &tried {
                     note(&format!("{message}; trying {address}"));
@@ -151,11 +149,7 @@ pub(crate) fn in_order<'a>(
 impl Operation {
     /// Sends nothing yet. Fails if the member would not accept the order.
     pub(crate) fn new(client: &Client, address: &str, report: &Report) -> Result<Self, Problem> {
-        if report.is_old() {
-            return Err(Exit::Refused.because(
-                "a member of 0.3.0 or earlier accepts no command: upgrade it, or use the application's own routes",
-            ));
-        } else if report.state == "starting" {
+        if report.state == "starting" {
             return Err(Exit::Refused.because("the member is starting: see `raftring-ctl status`"));
         }
         let mut options = client.options.clone();
@@ -352,7 +346,7 @@ mod tests {
         let urls = [1, 2, 3, 4].map(|port| format!("http://a:{port}"));
         let report = |url: &String| Report {
             url: url.clone(),
-            release: (*url != urls[3]).then(|| "1.0.0".to_owned()),
+            state: if *url == urls[3] { "starting" } else { "running" }.to_owned(),
             leader: Some(urls[0].clone()),
             voters: urls.to_vec(),
             ..Report::default()

@@ -69,7 +69,7 @@ mod tests {
         assert_eq!(at(0, 4, Some(400 << 20)), "; about 400.00 MiB to send");
         assert_eq!(at(5, 4, Some(400 << 20)), "; about 400.00 MiB to send");
         assert_eq!(at(10, 4, Some(300 << 20)), "; about 300.00 MiB to send, done in about 30 seconds");
-        // More moves have become necessary, and their member is of 0.5.0.
+        // More moves have become necessary, and their bytes are not known.
         assert_eq!(at(20, 9, None), "");
         assert_eq!(at(30, 6, None), "; done in about 20 seconds");
     }

@@ -8,6 +8,7 @@ use serde_json::json;
 use crate::client::Client;
 use crate::exit::{Exit, Problem};
 use crate::output::{NOTE_INTERVAL, Output, note};
+use crate::report::not_a_member;
 use crate::wait::PAUSE;
 
 pub(crate) fn wait(client: &Client, out: &Output, timeout: Duration) -> Result<(), Problem> {
@@ -36,6 +37,6 @@ fn probe(client: &Client, url: &str) -> Result<(), Problem> {
     match reply.status {
         200 => Ok(()),
         503 => Err(Exit::Unhealthy.because(String::from_utf8_lossy(&reply.body).trim_end())),
-        _ => Err(Exit::Refused.because("it is no member of 0.5.0 or later: use --can-lose-voter instead")),
+        status => Err(Exit::Refused.because(not_a_member(status))),
     }
 }

@@ -6,7 +6,6 @@ use crate::changes::{send, survey_for};
 use crate::check::doubt_sources;
 use crate::client::Client;
 use crate::exit::{Exit, Problem};
-use crate::outdated::{refuse_outdated, refuse_without_verdicts};
 use crate::output::{Output, note};
 use crate::recover_shards::read_shards;
 use crate::shard_health::short_list;
@@ -24,10 +23,6 @@ pub(crate) fn run(
     let source = from.map(|from| survey_for(client, from)).transpose()?.map(|(_, source)| source);
     if source.as_ref() == Some(&url) {
         return Err(Exit::Usage.because("--from names the replica to keep: give another member"));
-    }
-    refuse_outdated(&survey)?;
-    if source.is_some() {
-        refuse_without_verdicts(&survey)?;
     }
 
     let (begun, result) = in_turn(&shards, |shard| {
@@ -52,7 +47,6 @@ pub(crate) fn run(
 pub(crate) fn choose(client: &Client, out: &Output, url: &str, lists: &[String]) -> Result<(), Problem> {
     let (survey, url) = survey_for(client, url)?;
     let shards = read_shards(lists, count_shards(&survey)?)?;
-    refuse_without_verdicts(&survey)?;
     let (chosen, result) = in_turn(&shards, |shard| {
         send(client, &survey, None, &json!({"call": "choose-replica", "shard": shard, "url": url}))
     });

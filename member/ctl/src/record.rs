@@ -35,8 +35,7 @@ pub(crate) fn outcome(client: &Client, command: &str, result: Result<(), Problem
 
 /// The command must not wait for members that have died meanwhile, so each gets one request.
 fn send(client: &Client, survey: &Survey, order: &Value) {
-    for (address, report) in in_order(client, survey, None).into_iter().filter(|(_, it)| it.records_outcomes)
-    {
+    for (address, report) in in_order(client, survey, None) {
         if Operation::new(client, address, report).is_ok_and(|operation| operation.tell(order.clone())) {
             return;
         }

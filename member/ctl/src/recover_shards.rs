@@ -101,7 +101,6 @@ impl Orders<'_> {
         if self.surveyed_at.elapsed() > SURVEY_AGE_MAX {
             self.survey = self.survey.renew(self.client)?;
             self.surveyed_at = Instant::now();
-            check_releases(&self.survey)?;
         }
         let mut unreached = self.survey.members();
         unreached.retain(|url| self.survey.find(url).is_err());
@@ -116,18 +115,7 @@ fn check_cluster(survey: &Survey) -> Result<(), Problem> {
             "refused: the root group has no leader: start a majority of all members, or restore a backup",
         ));
     }
-    check_releases(survey)
-}
-
-/// A member of 0.4.0 would decide from its own view, and could destroy a shard that serves.
-fn check_releases(survey: &Survey) -> Result<(), Problem> {
-    let is_unsafe = |report: &&Report| report.spread().is_some_and(|spread| spread.set_aside.is_none());
-    match survey.reports().map(|(_, report)| report).find(is_unsafe) {
-        Some(Report { url, .. }) => Err(Exit::Refused.because(format!(
-            "refused: {url} runs 0.4.0, whose recovery can destroy a shard that serves: upgrade it first"
-        ))),
-        None => Ok(()),
-    }
+    Ok(())
 }
 
 /// Returns the members that `--lost` names. They are declared lost only if one of the shards may need that.

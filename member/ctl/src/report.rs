@@ -19,17 +19,15 @@ pub(crate) fn fetch(client: &Client, address: &str) -> Result<Report, Problem> {
     fetch_at(client, address, "/status")
 }
 
-/// Like `fetch`, with [`Report::detail`] unless the member is of 0.5.0 or earlier.
+/// Like `fetch`, with [`Report::detail`].
 pub(crate) fn fetch_in_detail(client: &Client, address: &str) -> Result<Report, Problem> {
     fetch_at(client, address, "/status?detail")
 }
 
 fn fetch_at(client: &Client, address: &str, path: &str) -> Result<Report, Problem> {
-    let get = |path| get_patiently(client, address, path);
-    let reply = get(path)?;
+    let reply = get_patiently(client, address, path)?;
     let report = match reply.status {
-        200 => serde_json::from_slice(&reply.body).ok().filter(|report: &Report| report.release.is_some()),
-        404 => str::from_utf8(&get("/member")?.body).ok().and_then(from_hello),
+        200 => serde_json::from_slice(&reply.body).ok().filter(|report: &Report| !report.release.is_empty()),
         400 if reply.body.ends_with(b"HTTPS server.\n") => {
             return Err(match client.options.tls {
                 Some(_) => Problem { may_try_https: true, ..Exit::Unreachable.because(REQUIRES_TLS) },
@@ -39,30 +37,11 @@ fn fetch_at(client: &Client, address: &str, path: &str) -> Result<Report, Proble
         503 => return Err(Exit::Unreachable.because("it is overloaded or stopping (status 503)")),
         _ => None,
     };
-    report.filter(is_valid).ok_or_else(|| {
-        let cause = format!("status {}, and not the response of a member: give its peer URL", reply.status);
-        Exit::Unreachable.because(cause)
-    })
+    report.filter(is_valid).ok_or_else(|| Exit::Unreachable.because(not_a_member(reply.status)))
 }
 
-/// Reads the response to `GET /member`.
-fn from_hello(text: &str) -> Option<Report> {
-    let mut report = Report { protocol: 1, ..Report::default() };
-    for (key, value) in text.lines().filter_map(|line| line.split_once(' ')) {
-        match key {
-            "protocol" => report.protocol = value.parse().ok()?,
-            "needs" => report.cluster_protocol = value.parse().ok(),
-            "name" => report.name = value.to_owned(),
-            "url" => report.url = value.to_owned(),
-            "cluster" if value != "0" => report.cluster = Some(value.to_owned()),
-            "votes" if value == "no" => report.role = Some("replica".to_owned()),
-            "listed" => report.listed.push(value.to_owned()),
-            "member" => report.others.push(value.split_once(' ')?.1.to_owned()),
-            _ => {}
-        }
-    }
-    report.state = if report.others.is_empty() { "starting" } else { "running" }.to_owned();
-    Some(report)
+pub(crate) fn not_a_member(status: u16) -> String {
+    format!("status {status}, and not the response of a member of 0.9.0 or later: give its peer URL")
 }
 
 /// The URLs will be dialled, so they are bounded and spelled as members spell them.

@@ -125,14 +125,12 @@ impl<'a> ShardHealth<'a> {
         self.reports.iter().filter(|(_, shards)| !shards.kept.is_empty()).map(|(url, shards)| {
             let describe = |(name, bytes): &(String, u64)| format!("{name} ({})", HumanBytes(*bytes));
             let first = &shards.kept[0].0;
-            let marker = shards.unsaved.iter().flatten().find(|marker| is_marker_of(marker, first));
-            let contents = match shards.unsaved.as_deref() {
-                Some([]) => "each has its state in state.backup, which `restore --fill-from` takes, and may be moved away",
-                Some(_) => {
-                    "with a shared database each file unsaved-* keeps rows, which these sizes do not count, until you stop \
-                     the member and start its program with that replica's directory, which saves its state there"
-                }
-                None => "their rows in a shared database are not counted, and moving a directory deletes them",
+            let marker = shards.unsaved.iter().find(|marker| is_marker_of(marker, first));
+            let contents = if shards.unsaved.is_empty() {
+                "each has its state in state.backup, which `restore --fill-from` takes, and may be moved away"
+            } else {
+                "with a shared database each file unsaved-* keeps rows, which these sizes do not count, until you stop \
+                 the member and start its program with that replica's directory, which saves its state there"
             };
             format!(
                 "{url} keeps former replicas: {}; {contents}; once you know that the right state serves, run `rm -r {}` in its data \
@@ -145,7 +143,7 @@ impl<'a> ShardHealth<'a> {
 
     fn unsaved_lines(&self) -> impl Iterator<Item = String> {
         self.reports.iter().filter_map(|(url, shards)| {
-            let mut markers = shards.unsaved.clone()?;
+            let mut markers = shards.unsaved.clone();
             markers.retain(|marker| !shards.kept.iter().any(|(name, _)| is_marker_of(marker, name)));
             (!markers.is_empty()).then(|| {
                 format!(

@@ -43,8 +43,7 @@ pub(crate) const HEADINGS: [&str; 15] = [
 #[derive(Serialize)]
 pub(crate) struct Row<'a> {
     pub(crate) url: &'a str,
-    /// The role is `None` if only earlier releases respond.
-    role: Option<&'a str>,
+    role: &'a str,
     responds: bool,
     error: Option<String>,
     release: Option<&'a str>,
@@ -53,10 +52,8 @@ pub(crate) struct Row<'a> {
     silence_ms: Option<u64>,
     leaving: bool,
     moving_to: Option<&'a String>,
-    /// What the member says itself, unless it is of an earlier release.
+    /// What the member says itself.
     status: Option<&'a Report>,
-    #[serde(skip)]
-    report: Option<&'a Report>,
     /// A member that does not respond has the zone that the others last knew.
     #[serde(skip)]
     zone: Option<&'a String>,
@@ -75,11 +72,7 @@ impl Assessment {
         let view = &survey.view;
         let rows = rows(survey);
         let mut problems = Vec::from_iter(rows.iter().filter_map(Row::problem));
-        if view.is_old() {
-            problems.push(
-                "members of 0.3.0 and earlier report no roles, leader, lag or disk space: upgrade one".into(),
-            );
-        } else if view.leader.is_none() {
+        if view.leader.is_none() {
             problems.push("no member that responds knows a leader".to_owned());
         }
         let mut notes = Vec::new();
@@ -105,9 +98,8 @@ impl Assessment {
         }
 
         let group = if shards.is_some() { "root group: " } else { "" };
-        let position =
-            (!view.is_old()).then(|| format!(", {group}term {}, committed {}", view.term, view.committed));
-        let mut summary = vec![cluster_of(view) + &position.unwrap_or_default()];
+        let mut summary =
+            vec![format!("{}, {group}term {}, committed {}", cluster_of(view), view.term, view.committed)];
         summary.extend(app_version::summary(survey));
         summary.extend(shards.as_ref().map(ShardHealth::summary));
         summary.extend(view.spread().map(|_| answer("balanced", wait::balanced(survey))));
@@ -161,10 +153,9 @@ pub(crate) fn run(client: &Client, out: &Output) -> Result<(), Problem> {
     let view = &survey.view;
     let rows = rows(&survey);
     let Assessment { verdict, summary, problems, notes } = Assessment::of(client, &survey);
-    let known = (!view.is_old()).then_some(view);
     let mut json = json!({
         "verdict": verdict, "name": view.name, "cluster": view.cluster, "protocol": view.cluster_protocol,
-        "leader": view.leader, "term": known.map(|it| it.term), "committed": known.map(|it| it.committed),
+        "leader": view.leader, "term": view.term, "committed": view.committed,
         "app_version": view.cluster_app_version, "app_version_held": view.app_version_held,
         "can_lose_voter": wait::can_lose_voter(&survey).is_ok(), "members": rows, "problems": problems, "notes": notes,
     });
@@ -199,26 +190,30 @@ impl<'a> Row<'a> {
         let report = found.as_ref().ok().map(|(_, report)| *report);
         let peer = view.peers.iter().find(|peer| peer.url == *url);
         let role = match url {
-            _ if view.leader.as_ref() == Some(url) => Some("leader"),
-            _ if view.voters.contains(url) => Some(if view.leader.is_some() { "follower" } else { "voter" }),
-            _ if view.learners.contains(url) => Some("learner"),
-            _ if view.replicas.contains(url) => Some("replica"),
-            _ if view.is_old() => report.and_then(|report| report.role.as_deref()),
-            _ => Some("none"),
+            _ if view.leader.as_ref() == Some(url) => "leader",
+            _ if view.voters.contains(url) => {
+                if view.leader.is_some() {
+                    "follower"
+                } else {
+                    "voter"
+                }
+            }
+            _ if view.learners.contains(url) => "learner",
+            _ if view.replicas.contains(url) => "replica",
+            _ => "none",
         };
         Self {
             url,
             role,
             responds: report.is_some(),
             error: found.err().map(|problem| problem.message),
-            release: report.and_then(|report| report.release.as_deref()),
+            release: report.map(|report| &*report.release),
             protocol: report.map(|report| report.protocol),
             lag: peer.and_then(|peer| peer.lag),
             silence_ms: peer.map(|peer| peer.silence_ms),
             leaving: view.leaving.contains(url),
             moving_to: view.moves_to(url),
-            status: report.filter(|report| !report.is_old()),
-            report,
+            status: report,
             zone: match report.and_then(Report::spread) {
                 Some(own) => own.zone.as_ref(),
                 None => view.spread().and_then(|spread| spread.zones.get(url)),
@@ -231,13 +226,13 @@ impl<'a> Row<'a> {
         [
             self.url.to_owned(),
             self.zone.cloned().unwrap_or_default(),
-            own(|it| Some(it.leader_priority.filter(|priority| *priority > 0)?.to_string())),
-            self.role.unwrap_or("unknown").to_owned(),
+            own(|it| (it.leader_priority > 0).then(|| it.leader_priority.to_string())),
+            self.role.to_owned(),
             own(|it| Some(it.spread()?.local.len().to_string())),
             own(|it| Some(it.shards.as_ref()?.led.to_string())),
-            self.report.map_or("no response", |report| &report.state).to_owned(),
-            self.report.map_or("", |_| self.release.unwrap_or("<= 0.3.0")).to_owned(),
-            own(|it| Some(it.app_version.filter(|version| *version > 0)?.to_string())),
+            self.status.map_or("no response", |report| &report.state).to_owned(),
+            self.release.unwrap_or_default().to_owned(),
+            own(|it| (it.app_version > 0).then(|| it.app_version.to_string())),
             own(|it| Some(it.applied.to_string())),
             match (self.lag, self.silence_ms) {
                 (Some(lag), _) => lag.to_string(),
@@ -253,12 +248,12 @@ impl<'a> Row<'a> {
 
     fn problem(&self) -> Option<String> {
         let url = self.url;
-        let Some(report) = self.report else { return Some(format!("{url}: {}", self.error.as_ref()?)) };
+        let Some(report) = self.status else { return Some(format!("{url}: {}", self.error.as_ref()?)) };
         match &report.waits_for {
             Some(obstacle) => Some(format!("{url} is starting: {obstacle}")),
             None if report.state != "running" => Some(format!("{url} is {}", report.state)),
-            None if self.role == Some("none") => Some(format!("{url} runs, but is not a member")),
-            None if self.role != Some("leader") && !report.is_old() && report.leader.is_none() => {
+            None if self.role == "none" => Some(format!("{url} runs, but is not a member")),
+            None if self.role != "leader" && report.leader.is_none() => {
                 Some(format!("{url} knows no leader"))
             }
             None => None,
@@ -277,11 +272,6 @@ impl<'a> Row<'a> {
             notes.push(format!("the removal of {url} is pending: `cancel-removal` takes it back"));
         }
         notes.extend(self.moving_to.map(|new| format!("{url} may move: restart it at {new}")));
-        if self.report.is_some_and(Report::is_old) {
-            notes.push(format!(
-                "{url} runs 0.3.0 or earlier: it reports only its URLs, and accepts no command"
-            ));
-        }
         let Some(status) = self.status else { return notes };
         if status.snapshot_bytes.zip(status.room_bytes).is_some_and(|(size, room)| size > room) {
             notes.push(format!("{url} may have no room for its next snapshot"));

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::mpsc;
 use std::thread::{self, ScopedJoinHandle};
 
-use raftring_member::MEMBERS_MAX;
 use raftring_member::status_report::Report;
+use raftring_member::{MEMBERS_MAX, Refusal};
 
 use crate::client::Client;
 use crate::exit::{Exit, Problem};
@@ -13,6 +13,9 @@ use crate::report;
 
 /// A survey asks at most this many addresses: the endpoints with both schemes, and two URLs for each member.
 const ADDRESSES_MAX: usize = 4 * MEMBERS_MAX;
+
+/// The major and the minor version of the oldest release whose members this program can operate.
+const RELEASE_MIN: [u64; 2] = [0, 9];
 
 #[derive(Clone)]
 pub(crate) struct Survey {
@@ -23,7 +26,7 @@ pub(crate) struct Survey {
 }
 
 impl Survey {
-    /// Fails unless an endpoint responds, and all that do are of one cluster.
+    /// Fails unless an endpoint responds, all that do are of one cluster, and no member is outdated.
     pub(crate) fn take(client: &Client) -> Result<Self, Problem> {
         let mut answers = ask(client, &client.endpoints, true)?;
         let endpoints = Vec::from_iter(client.endpoints.iter().map(|url| {
@@ -52,22 +55,22 @@ impl Survey {
                     Err(Exit::Unreachable.because(format!("a member of {} runs there", cluster_of(other))));
             }
         }
-        Ok(Self::of(answers, anchor))
+        Self::of(answers, anchor)
     }
 
     /// Asks only the members that have responded, so no answer grows old while a silent member is awaited.
     pub(crate) fn repeat(&self, client: &Client) -> Result<Self, Problem> {
         let addresses = Vec::from_iter(self.reports().map(|(address, _)| address.clone()));
-        Ok(self.updated(ask(client, &addresses, false)?))
+        self.updated(ask(client, &addresses, false)?)
     }
 
     /// Asks all known members and any new ones, so a long command goes on when its endpoints have stopped.
     pub(crate) fn renew(&self, client: &Client) -> Result<Self, Problem> {
         let addresses = Vec::from_iter(self.answers.keys().cloned());
-        Ok(self.updated(ask(client, &addresses, true)?))
+        self.updated(ask(client, &addresses, true)?)
     }
 
-    fn updated(&self, newer: BTreeMap<String, Result<Report, Problem>>) -> Self {
+    fn updated(&self, newer: BTreeMap<String, Result<Report, Problem>>) -> Result<Self, Problem> {
         let mut answers = self.answers.clone();
         answers.extend(newer);
         answers.retain(|_, answer| {
@@ -76,13 +79,18 @@ impl Survey {
         Self::of(answers, self.view.clone())
     }
 
-    fn of(answers: BTreeMap<String, Result<Report, Problem>>, fallback: Report) -> Self {
+    fn of(answers: BTreeMap<String, Result<Report, Problem>>, fallback: Report) -> Result<Self, Problem> {
+        if let Some(outdated) = answers.values().flatten().find(|report| is_outdated(&report.release)) {
+            return Err(
+                Exit::Refused.because(format!("refused: {}", Refusal::Outdated(outdated.url.clone())))
+            );
+        }
         let rank = |it: &&Report| {
             let has_members = it.members().next().is_some();
-            (has_members, !it.is_old(), it.leader.as_ref().map(|_| it.term), it.leads(), it.committed)
+            (has_members, it.leader.as_ref().map(|_| it.term), it.leads(), it.committed)
         };
         let view = answers.values().flatten().max_by_key(rank).cloned().unwrap_or(fallback);
-        Self { answers, view }
+        Ok(Self { answers, view })
     }
 
     pub(crate) fn reports(&self) -> impl Iterator<Item = (&String, &Report)> {
@@ -167,6 +175,11 @@ fn with_tls(url: &str, answer: &Result<Report, Problem>) -> Option<String> {
     Some(format!("https:{}", url.strip_prefix("http:")?))
 }
 
+fn is_outdated(release: &str) -> bool {
+    let version = Vec::from_iter(release.split('.').map_while(|number| number.parse::<u64>().ok()));
+    version[..] < RELEASE_MIN[..]
+}
+
 fn is_same_cluster(one: &Report, other: &Report) -> bool {
     one.name == other.name && one.cluster.as_ref().zip(other.cluster.as_ref()).is_none_or(|(a, b)| a == b)
 }
@@ -183,4 +196,19 @@ fn none_responds(endpoints: &[String], answers: &BTreeMap<String, Result<Report,
     let mut causes = Vec::from_iter(problems.into_iter().map(|problem| problem.message));
     causes.dedup();
     exit.unwrap_or(Exit::Unreachable).because(causes.join("; "))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn releases_are_compared_by_their_numbers() {
+        for release in ["0.4.0", "0.8.0", "0.8.11"] {
+            assert!(is_outdated(release), "{release}");
+        }
+        for release in ["0.9.0", "0.10.0", "0.10.0-rc.1", "1.0.0"] {
+            assert!(!is_outdated(release), "{release}");
+        }
+    }
 }

@@ -8,9 +8,7 @@ pub(crate) fn of(survey: &Survey, problems: usize) -> String {
     let shards = ShardHealth::of(survey);
     let leaderless = shards.as_ref().map_or(0, |shards| shards.down().len());
     let count = usize::from(view.shard_count().unwrap_or(0));
-    if view.is_old() {
-        "The health of the cluster is unknown.".to_owned()
-    } else if view.voters.is_empty() {
+    if view.voters.is_empty() {
         "The cluster has not started yet.".to_owned()
     } else if view.leader.is_none() {
         // A process with an empty directory is not the voter that had its URL.

@@ -82,14 +82,6 @@ fn hold(
     if conditions.balanced {
         require_spread(&survey, "--balanced")?;
     }
-    // A silent member may be the first one that is upgraded.
-    let is_old = |url: &&String| survey.find(url).is_ok_and(|(_, report)| report.is_old());
-    if survey.members().iter().all(is_old) && survey.view.is_old() {
-        return Err(Exit::Refused.because(
-            "all members run 0.3.0 or earlier, and cannot say that: ask the application for \
-             `can_lose_voter` until one is upgraded",
-        ));
-    }
     let (began, term) = (Instant::now(), survey.view.term);
     let time = Duration::from_millis(survey.view.election_timeout_ms).min(ELECTION_TIMEOUT_MAX);
     let mut is_last = false;
@@ -175,15 +167,10 @@ fn placed(survey: &Survey) -> Result<(), String> {
 /// Succeeds if the leader says so, and if more than a majority of the voters respond and agree. Otherwise returns the obstacle.
 pub(crate) fn can_lose_voter(survey: &Survey) -> Result<(), String> {
     let view = &survey.view;
-    if view.is_old() {
-        return Err("no member can say that".to_owned());
-    }
     let leader = view.leader.as_ref().ok_or("there is no leader")?;
     let objection = |url: &String| match survey.find(url) {
         Err(_) => Some(format!("{url} does not respond")),
         Ok((_, report)) if report.state != "running" => Some(format!("{url} is {}", report.state)),
-        // The leader's answer, which the others repeat, covers that member.
-        Ok((_, report)) if report.is_old() => None,
         Ok((_, report)) if report.term != view.term || report.leader.is_none() => {
             Some(format!("{url} does not follow the leader"))
         }
@@ -215,14 +202,13 @@ mod tests {
 
     use super::*;
 
-    /// The first voter leads. Each letter is one voter: `y` and `n` are its answer, `o` is of an earlier release, `t` is in an
-    /// earlier term, and `-` does not respond.
+    /// The first voter leads. Each letter is one voter: `y` and `n` are its answer, `t` is in an earlier term, and
+    /// `-` does not respond.
     fn verdict(voters: &str) -> Result<(), String> {
         let urls = Vec::from_iter((1..=voters.len()).map(|port| format!("http://a:{port}")));
         let answer = |(url, kind): (&String, char)| {
             let report = Report {
                 url: url.clone(),
-                release: (kind != 'o').then(|| "1.0.0".to_owned()),
                 state: "running".to_owned(),
                 leader: Some(urls[0].clone()),
                 term: if kind == 't' { 1 } else { 2 },
@@ -233,17 +219,16 @@ mod tests {
             (url.clone(), if kind == '-' { Err(Exit::Unreachable.because("down")) } else { Ok(report) })
         };
         let answers = Vec::from_iter(urls.iter().zip(voters.chars()).map(answer));
-        let view = answers.iter().flat_map(|(_, it)| it).find(|it| !it.is_old()).expect("a report").clone();
+        let view = answers.iter().find_map(|(_, it)| it.as_ref().ok()).expect("a report").clone();
         can_lose_voter(&Survey { answers: answers.into_iter().collect(), view })
     }
 
     #[test]
     fn more_than_a_majority_must_agree_with_the_leader() {
-        for voters in ["yyy", "yyyy", "yyyy-", "yynyy", "yoo", "oyo"] {
+        for voters in ["yyy", "yyyy", "yyyy-", "yynyy"] {
             assert_eq!(verdict(voters), Ok(()), "{voters}");
         }
-        for voters in ["y", "yy", "y--", "yy-", "yyn", "yyt", "nyyyy", "-yyyy", "yyy-", "yyy-n", "ono", "oy-"]
-        {
+        for voters in ["y", "yy", "y--", "yy-", "yyn", "yyt", "nyyyy", "-yyyy", "yyy-", "yyy-n"] {
             assert!(verdict(voters).is_err(), "{voters}");
         }
     }

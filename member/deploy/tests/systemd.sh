@@ -173,14 +173,11 @@ the_unit_can_be_masked() {
     on 10.0.0.3 systemctl unmask kv
 }
 
-# The unit begins where 0.4.0 had it.
 the_reference_service_runs_under_the_unit() {
     local host
     for host in "${hosts[@]}"; do
         on "$host" 'systemctl disable --now kv; rm -rf /var/lib/kv; echo KV_UNKNOWN=1 >>/etc/kv.env'
-        on "$host" 'mv /usr/local/lib/systemd/system/kv.service /etc/systemd/system/; systemctl enable kv'
-        on "$host" "$(printed 'systemctl reenable' docs/upgrade.md)"
-        prints /usr/local/lib/systemd/system/kv.service property "$host" FragmentPath
+        on "$host" install target/release/raftring-service /usr/local/bin/kv-server
     done
     for host in "${hosts[@]}"; do
         on "$host" systemctl start kv

@@ -34,7 +34,7 @@ KV_DRAIN_MS              how long /readyz fails after SIGTERM before the client 
 KV_TIMEOUT_MS            how long a request waits for the cluster (5000)
 KV_ELECTION_TIMEOUT_MS   the election timeout (1000)
 KV_LOG_BYTES             the bytes of writes between two checkpoints (67108864)
-KV_HISTORY_BYTES         the most bytes of history for watches; only once no member runs 0.3.0 (no limit)
+KV_HISTORY_BYTES         the most bytes of history for watches (no limit)
 RAFTRING_SECRET_FILE     a file with the cluster's secret, for https:// without certificates
 RAFTRING_PLAINTEXT       allow, for http:// beyond loopback on a trusted network
 RAFTRING_TOKEN           the token for raftring-ctl at the peer port (none: its changes and backups need TLS)
@@ -55,7 +55,6 @@ pub(crate) struct Settings {
     pub(crate) admin_listen: SocketAddr,
     pub(crate) admin_token: Option<String>,
     pub(crate) drain: Duration,
-    /// It has no default, because a member of 0.3.0 that receives a shortened history lets watches skip the gap.
     pub(crate) history_bytes: Option<u64>,
 }
 

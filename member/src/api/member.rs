@@ -186,11 +186,8 @@ impl<S: StateMachine> Member<S> {
         })
     }
 
-    /// Cancels the [pending](Status::leaving) removal of the member at this URL, if there is one. Without shards, only a member
-    /// of release 0.3.0 or earlier leaves a removal pending.
-    ///
-    /// The call is refused with [`Refusal::Outdated`] while a voter of such a release runs, which would not forget the removal.
-    /// If such a voter is down, upgrade it before it returns.
+    /// Cancels the [pending](Status::leaving) removal of the member at this URL, if there is one. Without shards, only a log
+    /// of release 0.3.0 or earlier can have a pending removal.
     pub fn cancel_removal(&self, url: &str) -> Pending<()> {
         self.call_about(url::normalize(url), |url, reply| {
             Input::ConfChange(ConfChangeRequest::Cancel, url, reply)
@@ -204,8 +201,8 @@ impl<S: StateMachine> Member<S> {
     /// may run at either URL. A further URL change replaces a pending one, and a change from `old` to `old` cancels it. Before a
     /// change to `https://`, give all other members a [certificate](Config::tls).
     ///
-    /// The call is refused with [`Refusal::Url`], [`Refusal::NotAMember`], [`Refusal::UrlInUse`], [`Refusal::NoCertificate`] or
-    /// [`Refusal::Outdated`].
+    /// The call is refused with [`Refusal::Url`], [`Refusal::NotAMember`], [`Refusal::UrlInUse`] or
+    /// [`Refusal::NoCertificate`].
     pub fn move_member(&self, old: &str, new: &str) -> Pending<()> {
         match url::normalize_new(new) {
             Ok(new) => self.call_about(url::normalize(old), |old, reply| {
@@ -225,8 +222,7 @@ impl<S: StateMachine> Member<S> {
     /// With `true`, keeps the cluster at its present [version of the application](Config::app_version), so that members can go
     /// back to an earlier program. With `false`, lets it switch again. The hold outlasts restarts, but a backup does not have it.
     ///
-    /// The call is refused with [`Refusal::NotAllUpgraded`] unless all members run raftring 0.5.0 or later. Afterwards none can
-    /// go back to an earlier release of raftring.
+    /// The first call may be refused with [`Refusal::NotAllUpgraded`] while a member is down.
     pub fn hold_app_version(&self, is_held: bool) -> Pending<()> {
         self.0.call(0, Error::Unknown, |reply| Input::HoldAppVersion(is_held, reply))
     }

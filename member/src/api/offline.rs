@@ -61,7 +61,7 @@ pub fn read_log(
 }
 
 /// Returns the state of a replica that was [set aside](crate::ShardHealth::set_aside), to salvage writes that a
-/// [recovery](crate::Shard::recover) has lost. The member may run meanwhile, unless it is of 0.8.0.
+/// [recovery](crate::Shard::recover) has lost. The member may run meanwhile.
 ///
 /// `open` gets the directory of the state's own files, and opens the state as at a start. The state then gets all writes in the
 /// replica's log, also those that were [never committed](crate::Entry::is_salvaged). A state with its own files stores the writes

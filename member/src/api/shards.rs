@@ -225,8 +225,7 @@ impl<S: Sharded> Shards<S> {
     /// back to an earlier program. With `false`, lets the cluster switch again. The call completes when the root group has
     /// committed the change. The hold outlasts restarts, but a backup does not have it.
     ///
-    /// The call is refused with [`Refusal::NotAllUpgraded`] unless all members run raftring 0.5.0 or later. Afterwards none can
-    /// go back to an earlier release of raftring.
+    /// The first call may be refused with [`Refusal::NotAllUpgraded`] while a member is down.
     pub fn hold_app_version(&self, is_held: bool) -> Pending<()> {
         self.root().hold_app_version(is_held)
     }
@@ -494,8 +493,7 @@ impl<S: Sharded> Shard<S> {
     ///
     /// The call is refused with [`Refusal::NotLost`], [`Refusal::StillReached`], [`Refusal::MaybeCutOff`],
     /// [`Refusal::TooFewWitnesses`], [`Refusal::MostReplicasFailed`], [`Refusal::NoSurvivor`], [`Refusal::SurvivorIsImpaired`],
-    /// [`Refusal::NeedsFailedReplicas`], or with [`Refusal::Outdated`] while a member of 0.4.0 runs, or with
-    /// [`Layout::everywhere`] one of 0.5.0. A recovery that has begun goes on after
+    /// [`Refusal::NeedsFailedReplicas`], or [`Refusal::Outdated`]. A recovery that has begun goes on after
     /// [`Error::Unknown`](crate::Error::Unknown), also if the other replicas return.
     pub fn recover(&self) -> Pending<RecoveredShard> {
         self.shards.0.calls.recover(self.number, Vec::new(), None)
@@ -523,8 +521,7 @@ impl<S: Sharded> Shard<S> {
     /// The new replica copies the shard's leader, unless that is known to differ. The call is refused with
     /// [`Refusal::LeaderDiffers`] if all other replicas differ, and with [`Refusal::NoMajorityToCopy`],
     /// [`Refusal::NeedsFailedReplicas`] or [`Refusal::MostReplicasFailed`] unless the other replicas that run and keep up are a
-    /// majority. It is also refused with [`Refusal::NotAMember`], [`Refusal::NothingToRebuild`], or with [`Refusal::Outdated`]
-    /// while a member of 0.4.0 runs.
+    /// majority. It is also refused with [`Refusal::NotAMember`], [`Refusal::NothingToRebuild`] or [`Refusal::Outdated`].
     ///
     /// This call does not compare the other replicas first. `raftring-ctl rebuild-replica` does, so prefer the command.
     pub fn rebuild(&self, url: &str) -> Pending<()> {
@@ -536,8 +533,7 @@ impl<S: Sharded> Shard<S> {
     /// has [no replica to copy](crate::Problem::NoReplicaToCopy). Nothing is deleted, and a later call can choose another replica.
     ///
     /// The call is refused with [`Refusal::NotAMember`], [`Refusal::NothingToRebuild`], [`Refusal::ReplicaIsDown`],
-    /// [`Refusal::ReplicaIsBehind`], [`Refusal::ShardFailed`], or with [`Refusal::Outdated`] while a member of 0.5.0 or earlier
-    /// runs.
+    /// [`Refusal::ReplicaIsBehind`], [`Refusal::ShardFailed`] or [`Refusal::Outdated`].
     pub fn choose(&self, url: &str) -> Pending<()> {
         self.shards.with_urls([url], |calls, mut urls| calls.choose(self.number, urls.remove(0)))
     }

@@ -11,7 +11,7 @@ use crate::rules::Rule;
 /// A replica that has given its digest.
 #[derive(Clone, Debug, Default)]
 pub struct Sample {
-    /// Release 0.5.0 sends no id.
+    /// The id is `None` if the replica has closed during the check.
     pub id: Option<u64>,
     /// The digest, in any form that is the same for all samples.
     pub digest: String,

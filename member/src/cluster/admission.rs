@@ -16,7 +16,7 @@ const SNAPSHOT_WAIT_MAX: Duration = Duration::from_secs(3_600);
 pub(crate) struct Admission {
     identity: Identity,
     /// Set for good once the member is seen without a vote. The member then also waits for its state machine to catch up, because
-    /// a leader of an earlier release promotes a learner without waiting for that.
+    /// the leader promotes a learner that is still a little behind.
     is_joining: bool,
     /// The commit index when a joining member was first seen with its vote. The state machine must reach this index.
     committed_at_vote: Option<u64>,
@@ -156,8 +156,8 @@ impl Admission {
         } else {
             let allow = config.vocabulary.name_or("allow", "`Member::allow`");
             format!(
-                "no leader has admitted this read replica: check that a majority runs and reaches {url}, that all \
-                 members are upgraded, and call {allow} if the cluster requires it"
+                "no leader has admitted this read replica: check that a majority runs and reaches {url}, and \
+                 call {allow} if the cluster requires it"
             )
         };
         let needs_state = is_applying || has_leader && membership.is_bootstrapped();

@@ -95,7 +95,6 @@ mod tests {
         let hello = Hello { url: own.url.clone(), cluster: 7, members, process: Some(5), ..Hello::default() };
         assert!(!is_of_twin(&hello, &own, 5));
         assert!(is_of_twin(&hello, &own, 6));
-        assert!(is_of_twin(&Hello { process: None, ..hello.clone() }, &own, 5), "it runs an earlier release");
         assert!(
             !is_of_twin(&Hello { url: "http://b:1".to_owned(), ..hello }, &own, 6),
             "it has this address now"

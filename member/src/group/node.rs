@@ -382,7 +382,7 @@ impl<S: StateMachine> Node<S> {
         if !self.placement.has_lost_voter(&self.state) {
             self.act(changes::next_change(&self.state, own));
         }
-        self.act(self.admissions.upgrade(&self.state));
+        self.act(changes::switch_protocol(&self.state));
         if self.identity.shard.is_none() {
             let action = self.app_versions.tick(&self.state);
             self.act(action);

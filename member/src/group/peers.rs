@@ -41,7 +41,7 @@ pub(super) struct Contact {
     /// `None` before the first such message, and after the peer has refused a connection.
     unreported_ticks: Option<usize>,
     /// The peer's health and clock, from its last heartbeat response.
-    pub(super) reporting: Reporting,
+    pub(super) health: Option<NodeHealth>,
     pub(super) clock: Reading,
     /// At the leader, the shortest round trip that the link to the peer has had.
     pub(super) distance: Duration,
@@ -69,15 +69,6 @@ impl Contact {
     pub(super) const fn do_snapshots_keep_failing(&self) -> bool {
         self.snapshot_failures == PAUSE_DOUBLINGS_MAX
     }
-}
-
-#[derive(Clone, Copy, Default)]
-pub(super) enum Reporting {
-    #[default]
-    Unknown,
-    /// The peer responds without its health, as earlier releases do.
-    NotReported,
-    Reported(NodeHealth),
 }
 
 impl Peers {
@@ -126,11 +117,7 @@ impl Peers {
 
     /// The last health that a peer has reported. If it has reported none, no flag is set.
     pub(super) fn health(&self, id: u64) -> NodeHealth {
-        if let Reporting::Reported(health) = self.contact(id).reporting {
-            health
-        } else {
-            NodeHealth::default()
-        }
+        self.contact(id).health.unwrap_or_default()
     }
 
     /// True if nothing has arrived from a member for an election timeout, counted from when this one began to lead.
@@ -185,13 +172,13 @@ impl Peers {
                 contact.successors = message.log_term();
                 contact.preferred_successors = HeartbeatMarks::preferred_successors_in(message);
             }
-            MessageType::MsgHeartbeatResp => match NodeHealth::read(message) {
-                Some(health) if health.is_repeated => return false,
-                health => {
-                    contact.reporting = health.map_or(Reporting::NotReported, Reporting::Reported);
-                    contact.clock.follow(Reading::new(health.unwrap_or_default().clock, now));
-                }
-            },
+            MessageType::MsgHeartbeatResp => {
+                let Some(health) = NodeHealth::read(message).filter(|it| !it.is_repeated) else {
+                    return false;
+                };
+                contact.health = Some(health);
+                contact.clock.follow(Reading::new(health.clock, now));
+            }
             _ => return false,
         }
         contact.unreported_ticks = Some(0);
@@ -249,13 +236,11 @@ impl Peers {
         batch: BatchId,
         is_behind: bool,
     ) -> Option<&'static str> {
-        // Earlier releases would send a rejected batch again.
-        let may_reject = is_behind && matches!(self.contact(from).reporting, Reporting::Reported(_));
         let LastBatches { accepted, rejected } = self.batches.entry(from).or_default();
         if batch <= *accepted && Rule::BatchIsAcceptedOnce.holds() {
             return Some("");
         }
-        if may_reject {
+        if is_behind {
             *rejected = batch.max(*rejected);
         }
         (batch <= *rejected).then_some(LEADER_IS_BEHIND)
@@ -304,7 +289,6 @@ mod tests {
         peers.reset_contacts();
         let responses = [1, 2, 3].map(|number| peers.screen_batch(2, batch(number), false));
         assert_eq!(responses, [Some(""), Some(LEADER_IS_BEHIND), None]);
-        assert_eq!(peers.screen_batch(3, batch(1), true), None, "an earlier release would send it again");
     }
 
     #[test]

@@ -8,7 +8,7 @@ use raft::{RawNode, StateRole};
 use raftring::Plaintext;
 use raftring::raftpb::ConfChangeType;
 
-use super::peers::{Peers, Reporting};
+use super::peers::Peers;
 use super::time::Now;
 use super::warnings::{Warning, Warnings};
 use crate::apply::progress::{Position, Progress};
@@ -207,11 +207,7 @@ impl RaftState {
 
     /// At the leader, true if the state machine of another member has applied this entry, and has room for more.
     pub(super) fn has_applied(&self, id: u64, index: u64) -> bool {
-        match self.peers.contact(id).reporting {
-            Reporting::Reported(health) => health.applied >= index && !health.is_behind,
-            Reporting::NotReported => self.matched(id) >= index,
-            Reporting::Unknown => false,
-        }
+        self.peers.contact(id).health.is_some_and(|health| health.applied >= index && !health.is_behind)
     }
 
     /// True if a member with this health runs, is not about to stop or to be removed, and would survive its next write.
@@ -284,7 +280,7 @@ mod tests {
     }
 
     impl NodeHealth {
-        /// The health of a member of this release that has applied entry 1.
+        /// The health of a member that has applied entry 1.
         pub(in crate::group) fn good() -> Self {
             Self { applied: 1, protocol: PROTOCOL, reads_conf_change_results: true, ..Self::default() }
         }

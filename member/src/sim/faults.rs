@@ -75,7 +75,6 @@ pub(super) struct Ending {
     pub(super) end: End,
     /// A state machine with its own files keeps the writes that it has not synced.
     pub(super) keeps_unsynced: bool,
-    pub(super) seed: u64,
 }
 
 impl<C: Cluster> World<'_, C> {
@@ -209,7 +208,7 @@ impl<C: Cluster> World<'_, C> {
         let end = if end == End::Kill && machine.dir.disk.has_failed() { End::PowerCut } else { end };
         let process = machine.process.take();
         let id = process.as_ref().map(|process| MemberId(process.identity.id));
-        C::end(self, at, process, Ending { end, keeps_unsynced, seed });
+        C::end(self, at, process, Ending { end, keeps_unsynced });
 
         let machine = &mut self.machines[at];
         match end {

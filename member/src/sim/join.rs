@@ -12,9 +12,8 @@ use crate::cluster::discovery::{ANNOUNCE_INTERVAL, Decision, Discovery, announce
 use crate::cluster::location::{Location, pending_moves};
 use crate::cluster::open::{self, Start};
 use crate::group::ports::Input;
-use crate::limits::PROTOCOL;
 use crate::wire::hello::{self, Hello, Hellos};
-use crate::{Config, Failure, StateMachine as _};
+use crate::{Failure, StateMachine as _};
 
 const PAUSE: u64 = 100 * MS;
 
@@ -26,7 +25,6 @@ impl<C: Cluster> World<'_, C> {
     pub(super) fn start(&mut self, at: usize) -> Result<(), Failure> {
         self.soon(MS, at, Event::Ask);
         let now = self.elapsed();
-        let is_switch_unknown = self.random(2) == 0;
         self.machines[at].was_started = true;
         self.machines[at].is_up = true;
         C::open(self, at)?;
@@ -50,12 +48,7 @@ impl<C: Cluster> World<'_, C> {
                 }
                 self.run_process(at, start, None)?;
             }
-            None => {
-                // The member that answers may not have applied the switch of the protocol yet.
-                let protocol = if is_switch_unknown { PROTOCOL } else { machine.config.protocol };
-                machine.discovery =
-                    Some(Discovery::new(Config { protocol, ..machine.config.clone() }, true, now));
-            }
+            None => machine.discovery = Some(Discovery::new(machine.config.clone(), true, now)),
         }
         Ok(())
     }
@@ -143,10 +136,6 @@ impl<C: Cluster> World<'_, C> {
             let form = hello::join_form(&config, &self.process(at).identity);
             let answers = self.ask_all(at, &admission.urls_to_ask(&config), Some(&form));
             for hello in answers.iter().filter_map(|(_, answer)| answer.as_ref().ok()) {
-                if hello.needs > config.protocol && self.random(20) == 0 {
-                    // The operator has read the warning.
-                    return Err(Failure::Format(String::new()));
-                }
                 if config.require_allow && self.random(8) == 0 {
                     drop(self.allow(self.machine_at(&hello.url).expect("the member has answered"), at));
                 }

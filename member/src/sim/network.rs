@@ -28,7 +28,6 @@ use crate::group::ports::Input;
 use crate::shards::router::Respond;
 use crate::snapshot::snapshot_file;
 use crate::url;
-use crate::wire::version::FIRST_PROTOCOL;
 
 pub(super) const MACHINES_MAX: usize = 7;
 
@@ -497,9 +496,8 @@ impl<C: Cluster> World<'_, C> {
     fn receive_for_group(&mut self, at: usize, message: Message, file: Option<Vec<u8>>) {
         let now = self.elapsed();
         let machine = &mut self.machines[at];
-        // The I/O thread runs even while the raft thread is paused. In earlier releases it responds to no read round.
-        let is_for_io_thread = is_for_reads(&message)
-            && (machine.config.protocol != FIRST_PROTOCOL || message.is(MessageType::MsgHeartbeatResp));
+        // The I/O thread runs even while the raft thread is paused.
+        let is_for_io_thread = is_for_reads(&message);
         let process = machine.process.as_ref().expect("the process runs");
         let receive = || lock(&process.shared_reads).receive(&message, now);
         if let Some(messages) = is_for_io_thread.then(receive).flatten() {

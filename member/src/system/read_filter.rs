@@ -40,6 +40,9 @@ impl<S: StateMachine> Shared<S> {
 
 impl<S: StateMachine> Raft for Shared<S> {
     fn process(&self, origin: Origin, messages: &mut Vec<Message>) {
+        if self.releases.is_outdated(origin.peer) {
+            return messages.clear();
+        }
         messages.retain(|message| !self.take_for_round(message));
         if !messages.is_empty() {
             self.inbox.process(origin, messages);

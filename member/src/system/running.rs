@@ -16,6 +16,7 @@ use super::host::{random_id, spawn, wall_clock};
 use super::join::JoinExecutor;
 use super::memory::Budget;
 use super::network::MemberNetwork;
+use super::release_guard::PeerReleases;
 use super::shared::{End, OwnedThread, ShardHooks, Shared, log_failure};
 use super::start_control::StartControl;
 use super::status_waits::StatusWaits;
@@ -159,6 +160,7 @@ impl<S: StateMachine> Running<S> {
             config,
             identity,
             process: random_id(),
+            releases: Arc::default(),
             inbox: Arc::default(),
             shared_reads: Arc::default(),
             transport: Mutex::default(),
@@ -284,6 +286,10 @@ impl<S: StateMachine> Running<S> {
 
     pub(crate) fn work(&self) -> &WorkMetrics {
         &self.shared.metrics.work
+    }
+
+    pub(super) fn releases(&self) -> &Arc<PeerReleases> {
+        &self.shared.releases
     }
 
     pub(crate) fn history(&self) -> &SharedHistory {

@@ -13,6 +13,7 @@ use raftring::{MemberId, Responder, Routes, Transport};
 
 use super::host::IS_OF_MEMBER;
 use super::load::Load;
+use super::release_guard::PeerReleases;
 use super::status_waits::StatusWaits;
 use crate::apply::progress::Progress;
 use crate::error::{catching, lock};
@@ -51,6 +52,7 @@ pub(super) struct Shared<S: StateMachine> {
     pub(super) identity: Identity,
     /// [`Hello::process`](crate::wire::hello::Hello::process).
     pub(super) process: u64,
+    pub(super) releases: Arc<PeerReleases>,
     pub(super) inbox: Arc<Inbox<Input<S>>>,
     pub(super) shared_reads: Arc<Mutex<SharedReads<S>>>,
     /// Callers send read rounds through it. The transport refers to this struct in turn, so it is set only while the raft thread runs.

@@ -1,21 +1,23 @@
-//! How the leader decides about a removal, in entries that change nothing at members of earlier releases.
+//! How the leader decides about a removal.
 //!
-//! A `Remove` of an earlier release marks its member as leaving, and some leader removes that member whenever it can. A `Remove`
-//! of this release is a request. The leader replaces the request by its result, which has no URL, and appends the configuration
-//! change at the same time or never. A leader of an earlier release appends the request as it is.
+//! A `Remove` is a request. The leader replaces the request by its result, which has no URL, and appends the configuration change at
+//! the same time or never.
+//!
+//! Logs of 0.3.0 and earlier have a `Mark` instead, or a request that their leader has appended as it is. Both mark their member as
+//! leaving, and some leader removes that member whenever it can.
 //!
 //! A `Move` (a URL change) that the leader does not accept is replaced by such a result, too.
 
 use super::command::{Command, Kind};
 
-/// The URL in a request to cancel. A leader of an earlier release takes it for the member to remove, so no member may have this
-/// URL.
+/// The URL in a request to cancel. A stored log may have such a request as it is, which then names the member to remove. So no
+/// member may have this URL.
 const NO_MEMBER: &str = "http://none.invalid:1";
 
 /// The `number` of a `Remove`: a request, or the leader's result. The command's `client` is the id of the member that is meant.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, prost::Enumeration)]
 pub(crate) enum ConfChangeResult {
-    /// The request of an earlier release, which marks the member as leaving.
+    /// The request in logs of 0.3.0 and earlier, which marks the member as leaving.
     Mark = 0,
     RequestToRemove = 1,
     RequestToCancel = 2,
@@ -29,7 +31,7 @@ pub(crate) enum ConfChangeResult {
     NoMajority = 6,
     /// The member in `client` is marked as leaving, and would be removed, too.
     OtherIsMarked = 7,
-    /// The member in `client` would not understand `Cancelled`, or a URL change.
+    /// The member in `client` would not understand `Cancelled`, or a URL change. Leaders up to 0.9.0 decide this.
     Outdated = 8,
     LastVoter = 9,
     NotAMember = 10,

@@ -5,7 +5,8 @@ use std::time::Duration;
 use raft::eraftpb;
 use raftring::raftpb;
 
-// The flags in `reject_hint` of a heartbeat. Earlier releases ignore them.
+// The flags in `reject_hint` of a heartbeat. Each leader sets `CHECKS_TRANSFERS`, `NAMES_SUCCESSORS` and `TAKES_MOVES`, without
+// which a follower of 0.9.0 refuses transfers and URL changes.
 
 /// The leader's [`Status::can_lose_voter`](crate::Status::can_lose_voter).
 pub(crate) const CAN_LOSE_VOTER: u64 = 1;
@@ -63,8 +64,7 @@ impl HeartbeatMarks {
     }
 }
 
-/// What a member adds to each response to a heartbeat. The values travel in fields that Raft does not use in that response, and
-/// that earlier releases leave empty and ignore.
+/// What a member adds to each response to a heartbeat. The values travel in fields that Raft does not use in that response.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct NodeHealth {
     /// The index of the last entry that the sender's state machine has applied.
@@ -81,7 +81,7 @@ pub(crate) struct NodeHealth {
     pub(crate) leader_priority: u8,
     /// The sender has announced its stop.
     pub(crate) is_stopping: bool,
-    /// The sender's release applies the [result](super::conf_change_result) that cancels a removal.
+    /// This is always true. Without it a leader of 0.9.0 refuses to [cancel a removal](super::conf_change_result).
     pub(crate) reads_conf_change_results: bool,
     /// The sender's raft thread is blocked, and another thread has repeated the last response.
     pub(crate) is_repeated: bool,
@@ -113,7 +113,7 @@ pub(crate) struct Impairment {
 pub(crate) struct Delay {
     /// The wait beyond the distance.
     pub(crate) excess: Duration,
-    /// The shortest round trip to a majority of the voters. Release 0.5.0 sends none, and its `excess` has only fsyncs and pauses.
+    /// The shortest round trip to a majority of the voters. It is `None` until the member has measured its delay.
     pub(crate) distance: Option<Duration>,
 }
 
@@ -126,8 +126,7 @@ pub(crate) struct LeaderFitness {
 }
 
 // `reject_hint` of a response has, from its lowest bit on: 11 bits for flags, 5 for the distance, 8 for the unreachable members, 8
-// for the excess delay, 8 for the protocol version, 8 for the leader priority, and 16 for the version of the application. Earlier
-// releases read the last three as one protocol version, which they only compare with a minimum.
+// for the excess delay, 8 for the protocol version, 8 for the leader priority, and 16 for the version of the application.
 const DISTANCE_SHIFT: u32 = 11;
 const UNREACHABLE_SHIFT: u32 = 16;
 const DELAY_SHIFT: u32 = 24;
@@ -136,7 +135,6 @@ const LEADER_PRIORITY_SHIFT: u32 = 40;
 const APP_VERSION_SHIFT: u32 = 48;
 
 /// Both parts of a delay are sent as one more than their number of these units, so a zero means that the sender reports none.
-/// Release 0.5.0 rounds its delay up instead.
 const DELAY_UNIT: Duration = Duration::from_millis(10);
 const DISTANCE_CODE_MAX: u64 = 31;
 const EXCESS_CODE_MAX: u64 = 255;
@@ -166,7 +164,7 @@ impl Delay {
     fn to_bits(self) -> u64 {
         let units = |time: Duration| ((time + DELAY_UNIT / 2).as_nanos() / DELAY_UNIT.as_nanos()) as u64;
         let distance = self.distance.map_or(0, |distance| DISTANCE_CODE_MAX.min(units(distance) + 1));
-        let excess = (units(self.excess) + u64::from(distance > 0)).clamp(1, EXCESS_CODE_MAX);
+        let excess = EXCESS_CODE_MAX.min(units(self.excess) + 1);
         excess << DELAY_SHIFT | distance << DISTANCE_SHIFT
     }
 
@@ -174,7 +172,7 @@ impl Delay {
         let time = |code: u64| code.checked_sub(1).map(|units| DELAY_UNIT * units as u32);
         let distance = time(bits >> DISTANCE_SHIFT & DISTANCE_CODE_MAX);
         let excess = time(bits >> DELAY_SHIFT & EXCESS_CODE_MAX)?;
-        Some(Self { excess: if distance.is_some() { excess } else { excess + DELAY_UNIT }, distance })
+        Some(Self { excess, distance })
     }
 }
 
@@ -262,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn a_delay_is_rounded_and_capped_and_release_0_5_reads_one_unit_more() {
+    fn a_delay_is_rounded_and_capped() {
         let delay = |excess, distance| Delay {
             excess: Duration::from_millis(excess),
             distance: Some(Duration::from_millis(distance)),

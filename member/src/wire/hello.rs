@@ -116,6 +116,11 @@ impl Hello {
         }
     }
 
+    /// True if the sender has a cluster, and runs a release before 0.9.0. Each later release names its process then.
+    pub(crate) const fn is_outdated(&self) -> bool {
+        self.cluster != 0 && self.process.is_none()
+    }
+
     /// The URLs of a member, as far as the sender knows.
     pub(crate) fn urls_of(&self, id: u64) -> Option<MemberInfo> {
         let (moves, arrived_at, moving_to) = self.moves.get(&id).cloned().unwrap_or_default();
@@ -235,7 +240,6 @@ impl Joiner {
 /// Returns the request to join, which a new member posts until it has received a snapshot.
 pub(crate) fn join_form(config: &Config, identity: &Identity) -> String {
     let Joiner { id, url, protocol, app_version, votes } = Joiner::new(config, identity.id);
-    // Members of protocol 1 ignore the form of a read replica.
     let key = if votes { "join" } else { "replica" };
     let app = if app_version > 0 { format!("&app={app_version}") } else { String::new() };
     format!("{key}={:x}&protocol={protocol}{app}&id={id:x}&url={url}", identity.cluster)
@@ -262,7 +266,7 @@ pub(crate) fn read_announcement<'a>(form: &'a str, name: &str) -> Option<&'a str
     field(form, "recovered=").filter(|url| url::is_normal(url) && field(form, "name=") == Some(name))
 }
 
-/// What a member posts to URLs at which the transport may have no connection. Earlier releases ignore notices.
+/// What a member posts to URLs at which the transport may have no connection.
 #[derive(Debug, PartialEq)]
 pub(crate) enum Notice {
     /// The member with this id was removed.

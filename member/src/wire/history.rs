@@ -1,7 +1,7 @@
 //! The format of the history in the root group's entries and snapshots.
 //!
-//! Both use field numbers that a table does not have. So earlier releases read such an entry as a table of version 0, which they
-//! ignore, and skip the history in a snapshot.
+//! Both use field numbers that a table does not have. So such an entry reads as a table of version 0, which is ignored, and a
+//! snapshot without a history is only a table.
 
 /// The longest text of an event or a condition.
 const TEXT_BYTES_MAX: usize = 700;

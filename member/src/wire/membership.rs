@@ -46,7 +46,7 @@ pub(crate) struct Membership {
     /// The version of the [protocol](super::version) that all members must speak. 0 means 1. Only an `Upgrade` raises it.
     #[prost(uint32, tag = "5")]
     pub(crate) needs: u32,
-    /// The checksum of the state with which the cluster was bootstrapped. Members of earlier releases drop it.
+    /// The checksum of the state with which the cluster was bootstrapped. Memberships that earlier releases have stored may lack it.
     #[prost(fixed32, optional, tag = "6")]
     pub(crate) initial_state: Option<u32>,
     /// The latest `removed` members whose URLs no member has now, the oldest first. Earlier releases drop this field and the
@@ -79,7 +79,7 @@ pub(crate) struct MemberInfo {
     pub(crate) url: String,
     #[prost(bool, tag = "2")]
     pub(crate) is_voter: bool,
-    /// True if a member of an earlier release has requested this member's removal, or has led at the time of the request. A
+    /// True if an entry of release 0.3.0 or earlier has [marked](super::conf_change_result) this member for removal. A
     /// leader removes the member as soon as it can.
     #[prost(bool, tag = "3")]
     pub(crate) is_leaving: bool,

@@ -1,6 +1,4 @@
 //! The request with which a member [measures](crate::group::delay) its link to another one, and the response.
-//!
-//! Earlier releases take the request for a batch that they cannot read, and respond with a text. That still gives the round trip.
 
 use std::time::Duration;
 
@@ -38,7 +36,7 @@ pub(crate) struct PingResponse {
     /// For how long the sender has measured its waits.
     #[prost(uint64, tag = "5")]
     pub(crate) uptime_millis: u64,
-    /// The wait for each of the `doubted` members. Release 0.6.0 sends none of the fields from here on.
+    /// The wait for each of the `doubted` members.
     #[prost(uint32, repeated, tag = "6")]
     pub(crate) doubted_millis: Vec<u32>,
     /// The sender is late, or was late not long ago.
@@ -114,7 +112,6 @@ impl PingResponse {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::batch::{Batch, unreadable_batch};
 
     #[test]
     fn the_bytes_are_pinned() {
@@ -134,11 +131,5 @@ mod tests {
                       \x22\x08\x08\0\0\0\0\0\0\0\x28\x09\x32\x01\x0a\x38\x01\x42\x08\x0b\0\0\0\0\0\0\0";
         assert_eq!(response.to_bytes(), bytes[..]);
         assert_eq!(PingResponse::of_bytes(bytes), Some(response));
-    }
-
-    #[test]
-    fn an_earlier_release_responds_with_a_text() {
-        assert_eq!(Batch::decode(PingRequest { is_urgent: false }.to_bytes()), None);
-        assert_eq!(PingResponse::of_bytes(unreadable_batch().as_bytes()), None);
     }
 }

@@ -88,7 +88,7 @@ pub(crate) enum RelayStatus {
     Later = 8,
 }
 
-/// Why the leader has refused a call for good. The status is then `LeaderIsBehind`, at which release 0.4.0 sends the call again.
+/// Why the leader has refused a call for good. The status is then `LeaderIsBehind`.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, prost::Enumeration)]
 pub(crate) enum FinalCause {
     None = 0,

@@ -38,7 +38,6 @@ fn the_fields_that_reports_have_gained() {
         summary: Some(ReportedShardHealth::default()) => b"\xa2\x01\0",
         is_disk_hung: true => b"\xa8\x01\x01",
         is_state_hung: true => b"\xb0\x01\x01",
-        delay_micros: Some(0) => b"\xb8\x01\0",
         failed: vec![FailedReplica::default()] => b"\xc2\x01\0",
         answers: vec![AnswerHash::default()] => b"\xca\x01\0",
         different: vec![DifferentReplica::default()] => b"\xd2\x01\0",
@@ -159,13 +158,13 @@ fn the_version_in_a_hello_and_in_a_request_to_join() {
 #[test]
 fn each_new_field_in_the_response_to_a_heartbeat() {
     let delay_of = |ms| super::health::Delay { excess: Duration::from_millis(ms), distance: None };
-    let delay = delay_of(10);
+    let delay = delay_of(0);
     let impaired = |impairment| NodeHealth { impairment: Some(impairment), ..Default::default() };
     for (health, bits) in [
         (NodeHealth { is_disk_full: true, ..Default::default() }, 512),
         (impaired(Impairment { is_different: true, delay, ..Default::default() }), 1 << 24 | 1_024),
         (impaired(Impairment { unreachable: 7, delay, ..Default::default() }), 1 << 24 | 7 << 16),
-        (impaired(Impairment { delay: delay_of(70), ..Default::default() }), 7 << 24),
+        (impaired(Impairment { delay: delay_of(60), ..Default::default() }), 7 << 24),
         (NodeHealth { protocol: 4, ..Default::default() }, 4 << 32),
         (NodeHealth { leader_priority: 7, ..Default::default() }, 7 << 40),
         (NodeHealth { app_version: 7, ..Default::default() }, 7 << 48),

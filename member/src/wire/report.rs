@@ -29,8 +29,7 @@ pub(crate) struct MemberReport {
     /// The bytes of the sender's disk that new replicas may take in a repair.
     #[prost(uint64, tag = "2")]
     pub(crate) room: u64,
-    /// The sender's disk is full or hangs, so it gets no new replicas. A member of release 0.4.0 also sets this after a state
-    /// machine has failed.
+    /// The sender's disk is full or hangs, so it gets no new replicas.
     #[prost(bool, tag = "3")]
     pub(crate) is_troubled: bool,
     /// The shards that the sender leads.
@@ -50,7 +49,7 @@ pub(crate) struct MemberReport {
     /// The sender is leaving, has deleted its replicas, and has answered its last call.
     #[prost(bool, tag = "9")]
     pub(crate) is_drained: bool,
-    /// True if the sender fills `unheard` and `empty`. A member of release 0.4.0 does not, nor one of 0.5.0 that has every shard.
+    /// The sender fills `unheard` and `empty`. This is always true, and without it a member of 0.9.0 refuses recoveries.
     #[prost(bool, tag = "10")]
     pub(crate) is_monitor: bool,
     /// The members that the sender does not hear. The sender hears all other members.
@@ -65,11 +64,11 @@ pub(crate) struct MemberReport {
     /// The sender's disk is full or will soon be, so its replicas should move away.
     #[prost(bool, tag = "14")]
     pub(crate) is_disk_filling: bool,
-    /// The part of `room` that new replicas may take outside a repair. A member of release 0.4.0 sends none.
+    /// The part of `room` that new replicas may take outside a repair.
     #[prost(uint64, optional, tag = "15")]
     pub(crate) spare_room: Option<u64>,
     /// The members whose reports the sender gets over a link that is not [broken](crate::shards::health::links), in
-    /// the order of their ids. The list has the sender itself, unless it is of 0.4.0.
+    /// the order of their ids. The list has the sender itself.
     #[prost(fixed64, repeated, tag = "16")]
     pub(crate) heard: Vec<u64>,
     /// The sender's wall clock, in microseconds since 1970.
@@ -89,9 +88,7 @@ pub(crate) struct MemberReport {
     /// One of the sender's state machines [hangs](crate::group::health::state_watch).
     #[prost(bool, tag = "22")]
     pub(crate) is_state_hung: bool,
-    /// The delay that releases 0.5.0 and 0.6.0 send. Without it, 0.5.0 does not compare its coarser measure with the sender's.
-    #[prost(uint64, optional, tag = "23")]
-    pub(crate) delay_micros: Option<u64>,
+    // Tag 23 is retired.
     #[prost(message, repeated, tag = "24")]
     pub(crate) failed: Vec<FailedReplica>,
     /// The hashes of the latest answers of the sender's replicas, in the order of their shards.
@@ -106,10 +103,10 @@ pub(crate) struct MemberReport {
     /// The shards whose replica at the sender is a [copy](crate::wal::record::StateMarks::is_copy), in order.
     #[prost(uint32, repeated, tag = "28")]
     pub(crate) copies: Vec<u32>,
-    /// True if the sender's replicas follow the table's verdicts. Those of release 0.5.0 do not.
+    /// The sender's replicas follow the table's verdicts. Without this, a member refuses repairs and recoveries.
     #[prost(bool, tag = "29")]
     pub(crate) follows_verdicts: bool,
-    /// True if the sender hears no clock that is far ahead of its own. Release 0.5.0 never says so.
+    /// True if the sender hears no clock that is far ahead of its own.
     #[prost(bool, tag = "30")]
     pub(crate) hears_no_clock_ahead: bool,
 }
@@ -143,7 +140,7 @@ pub(crate) struct AnswerHash {
     pub(crate) last: u64,
     #[prost(fixed32, tag = "4")]
     pub(crate) hash: u32,
-    /// The id of the replica, because a report may still have the hashes of its predecessor. Release 0.5.0 sends 0.
+    /// The id of the replica, because a report may still have the hashes of its predecessor.
     #[prost(uint64, tag = "5")]
     pub(crate) replica: u64,
 }
@@ -236,7 +233,7 @@ pub(crate) struct LeaderReport {
     /// The leader's own replica differs from the others.
     #[prost(bool, tag = "11")]
     pub(crate) is_different: bool,
-    /// The time with which the leader would stamp a write, in microseconds since 1970. Release 0.5.0 sends none.
+    /// The time with which the leader would stamp a write, in microseconds since 1970.
     #[prost(fixed64, optional, tag = "12")]
     pub(crate) next_stamp: Option<u64>,
 }
@@ -327,27 +324,22 @@ impl LeaderReport {
 impl MemberReport {
     /// True if the reports differ in more than the values that change all the time.
     pub(crate) fn has_news_since(&self, former: &Self) -> bool {
-        let Self { room, spare_room, clock, agreed_time, delay_micros, .. } = *former;
-        let mut report = Self { room, spare_room, clock, agreed_time, delay_micros, ..self.clone() };
+        let Self { room, spare_room, clock, agreed_time, .. } = *former;
+        let mut report = Self { room, spare_room, clock, agreed_time, ..self.clone() };
         for (leader, former) in report.led.iter_mut().zip(&former.led) {
             leader.next_stamp = leader.next_stamp.map(|stamp| former.next_stamp.unwrap_or(stamp));
         }
         report != *former
     }
 
-    /// True if the sender gets the reports of this member. Release 0.4.0 does not say, and so counts as hearing all members.
+    /// True if the sender gets the reports of this member.
     pub(crate) fn hears(&self, member: MemberId) -> bool {
-        self.is_outdated() || self.heard.binary_search(&member.0).is_ok()
+        self.heard.binary_search(&member.0).is_ok()
     }
 
     /// What the sender testifies about this member, or `None` if it has a connection to it or a recent report.
     pub(crate) fn outage_of(&self, member: MemberId) -> Option<&Unheard> {
         self.unheard.iter().find(|it| it.member == member.0)
-    }
-
-    /// True if the sender is of release 0.4.0.
-    pub(crate) const fn is_outdated(&self) -> bool {
-        self.heard.is_empty()
     }
 
     pub(crate) fn failure(&self, shard: u16) -> Option<&FailedReplica> {

@@ -2,7 +2,7 @@
 //!
 //! A member states the highest version that it speaks, and a membership has the version that its cluster needs. Members speak the
 //! cluster's version, and the leader raises it to 2 when all members state at least 2. Only the first URL change raises it to 3,
-//! and only the first use of a later feature raises it further. So a cluster that uses neither can still go back to an earlier release.
+//! and only the first use of a later feature raises it further.
 //!
 //! | version | adds |
 //! |---|---|
@@ -19,7 +19,7 @@ use crate::Failure;
 use crate::limits::PROTOCOL;
 use crate::rules::Rule;
 
-/// A new cluster begins with this version, because its initial members may be of any release.
+/// A new cluster begins with this version, as it does when a member of 0.9.0 bootstraps it.
 pub(crate) const FIRST_PROTOCOL: u32 = 1;
 
 /// The version with packs, in which write indexes can be ahead of Raft indexes. A backup does not need version 3.

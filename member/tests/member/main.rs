@@ -24,6 +24,7 @@ mod metric_names;
 mod monitoring;
 mod moves;
 mod opening;
+mod outdated;
 mod processes;
 mod readiness;
 mod recovery;

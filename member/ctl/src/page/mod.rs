@@ -223,10 +223,10 @@ fn member(url: &String, facts: &Facts) -> Html {
 }
 
 fn version(report: &Report) -> String {
-    let release = report.release.as_deref().unwrap_or("0.3.0 or earlier");
+    let release = &report.release;
     let mut parts =
         vec![report.state.clone(), format!("raftring {release}"), format!("protocol {}", report.protocol)];
-    parts.extend(report.app_version.map(|version| format!("application {version}")));
+    parts.push(format!("application {}", report.app_version));
     parts.extend(report.spread().and_then(|spread| spread.zone.as_ref()).map(|zone| format!("zone {zone}")));
     parts.join(", ")
 }

@@ -1,6 +1,6 @@
 //! The subcommands, flags, exit codes and JSON fields that 0.6.0 has added. Change these tests only by adding.
 //!
-//! Most tests run the command against mock members, which respond as those of 0.6.0 do. So each figure is known.
+//! Most tests run the command against mock members, which respond as those of 0.9.0 do. So each figure is known.
 
 use std::fs;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
@@ -87,7 +87,7 @@ impl Mock {
     fn status(&self) -> Value {
         let spread = json!({"replicas": 3, "local": [0, 1], "set_aside": [], "bytes_left": 700});
         json!({
-            "name": "shop", "url": self.urls[self.at], "cluster": "c1", "release": "0.6.0", "protocol": 4, "app_version": 0,
+            "name": "shop", "url": self.urls[self.at], "cluster": "c1", "release": "0.9.0", "protocol": 4, "app_version": 0,
             "start": "s1", "access": "token", "election_timeout_ms": 1_000, "state": "running", "leader": self.urls[0],
             "role": if self.at == 0 { "leader" } else { "follower" }, "term": 1, "voters": self.urls, "last_event": 2,
             "shards": {"count": 2, "leaderless": [1], "stores_verdicts": true, "spread": spread},

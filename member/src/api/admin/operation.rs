@@ -145,7 +145,6 @@ impl Underway {
     }
 }
 
-/// `message` must stay the text of `Display`, because `raftring-ctl` 0.4.0 replaces the names of calls in it.
 fn outcome_of(error: &Error) -> Value {
     let Error::Refused(refusal) = error else { return json!({"state": "unknown"}) };
     json!({

@@ -302,7 +302,6 @@ impl Call {
             }
             "snapshot" => Self::Snapshot(order["shard"].as_u64()),
             "rebuild-replica" => Self::RebuildReplica(order["shard"].as_u64()?, text("url")?, None),
-            // Release 0.5.0 would ignore a new field of `rebuild-replica`, and copy another replica.
             "rebuild-from" => {
                 Self::RebuildReplica(order["shard"].as_u64()?, text("url")?, Some(text("from")?))
             }

@@ -56,13 +56,13 @@ impl Reporter {
             listed: config.members.clone(),
             access: access.to_owned(),
             start: Some(incarnation.to_owned()),
-            release: Some(env!("CARGO_PKG_VERSION").to_owned()),
+            release: env!("CARGO_PKG_VERSION").to_owned(),
             protocol: config.protocol,
-            app_version: Some(config.app_version),
+            app_version: config.app_version,
             election_timeout_ms: config.election_timeout.as_millis() as u64,
-            leader_priority: Some(config.leader_priority),
+            leader_priority: config.leader_priority,
             state: "starting".to_owned(),
-            last_event: Some(0),
+            last_event: 0,
             records_outcomes: true,
             shards: (config.shards > 0).then(|| describe_shards(&health)),
             ..Report::default()
@@ -171,7 +171,7 @@ impl Reporter {
             snapshot_bytes: gauge("raftring_member_snapshot_size_bytes"),
             certificate_expiry: gauge("raftring_tls_expiry_timestamp_seconds"),
             shards: status.shards.as_ref().map(describe_shards).or(blank.shards),
-            last_event: Some(lock(member.0.history()).last_number()),
+            last_event: lock(member.0.history()).last_number(),
             ..blank
         }
     }
@@ -210,7 +210,7 @@ fn describe_shards(health: &ShardHealth) -> Shards {
         stores_verdicts: true,
         set_aside: if is_spread { Vec::new() } else { health.set_aside.clone() },
         kept: health.kept.clone(),
-        unsaved: Some(health.unsaved.clone()),
+        unsaved: health.unsaved.clone(),
         spread: is_spread.then(|| describe_spread(health)),
     }
 }
@@ -227,7 +227,7 @@ fn describe_spread(health: &ShardHealth) -> Spread {
         obstacle: health.obstacle.map(describe_obstacle),
         absent: health.absent.clone(),
         suspended_until: until.map(|time| time.as_secs()),
-        set_aside: Some(health.set_aside.clone()),
+        set_aside: health.set_aside.clone(),
         zones: health.zones.iter().cloned().collect(),
         can_lose_zone: health.can_lose_zone,
     }

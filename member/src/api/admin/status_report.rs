@@ -10,16 +10,6 @@ use super::detail::Detail;
 pub use crate::group::status::problem::Severity;
 pub use crate::group::status::shard_list::{counted, short_list};
 
-/// The kinds of problems that are only risks in release 0.5.0, which sends no severity. This list never changes.
-const RISKS_OF_0_5: [&str; 6] = [
-    "filling_disk",
-    "missing_zone",
-    "similar_zones",
-    "wrong_clock",
-    "zone_holds_root_group",
-    "zone_holds_shards",
-];
-
 /// The kind of a cluster, which decides what commands it has.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum ClusterKind {
@@ -36,20 +26,18 @@ pub struct Report {
     pub url: String,
     /// The id is `None` until the member has found its cluster.
     pub cluster: Option<String>,
-    /// The release is `None` for 0.3.0 and earlier, which say only their names, URLs and protocols.
-    pub release: Option<String>,
+    pub release: String,
     pub protocol: u32,
     pub cluster_protocol: Option<u32>,
-    /// The highest version of the application that the member supports. Release 0.4.0 sends none.
-    pub app_version: Option<u16>,
+    /// The highest version of the application that the member supports.
+    pub app_version: u16,
     pub cluster_app_version: Option<u16>,
     pub app_version_held: bool,
     /// This value differs at each start of the member.
     pub start: Option<String>,
     pub access: String,
     pub election_timeout_ms: u64,
-    /// Release 0.4.0 sends no priority.
-    pub leader_priority: Option<u8>,
+    pub leader_priority: u8,
     pub state: String,
     pub waits_for: Option<String>,
     pub role: Option<String>,
@@ -73,16 +61,13 @@ pub struct Report {
     /// With shards, the fields about the leader, the term and the indexes are those of the root group.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub shards: Option<Shards>,
-    /// The number of the last event in this member's history. Release 0.5.0 keeps none.
-    pub last_event: Option<u64>,
-    /// The member takes the call `end`, which release 0.6.0 does not know.
+    /// The number of the last event in this member's history.
+    pub last_event: u64,
+    /// This is always true. Without it `raftring-ctl` 0.9.0 does not send the call `end`.
     pub records_outcomes: bool,
-    /// This is sent only on request, and not by release 0.5.0.
+    /// This is sent only on request.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub detail: Option<Detail>,
-    /// The members that an earlier release lists, without their roles.
-    #[serde(skip)]
-    pub others: Vec<String>,
 }
 
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
@@ -96,17 +81,16 @@ pub struct Shards {
     pub failed: Vec<u16>,
     pub different: Vec<u16>,
     pub disk_full: bool,
-    /// The cluster's table has the replicas that differ. Release 0.5.0 keeps that in each member's memory.
+    /// This is always true. Without it `raftring-ctl` 0.9.0 stores no verdict in the table, and chooses no replica.
     pub stores_verdicts: bool,
     /// Like [`Spread::set_aside`], with every shard on every member.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub set_aside: Vec<String>,
-    /// The name and the bytes of each directory of a former replica, also of those that are set aside. Release 0.6.0 sends none.
+    /// The name and the bytes of each directory of a former replica, also of those that are set aside.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub kept: Vec<(String, u64)>,
-    /// Like [`ShardHealth::unsaved`](crate::ShardHealth::unsaved). Release 0.7.0 saves no kept replica, and sends `None`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub unsaved: Option<Vec<String>>,
+    /// Like [`ShardHealth::unsaved`](crate::ShardHealth::unsaved).
+    pub unsaved: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub spread: Option<Spread>,
 }
@@ -121,17 +105,17 @@ pub struct Spread {
     pub local: Vec<u16>,
     pub moving: Vec<u16>,
     pub moves_left: usize,
-    /// About how many bytes those moves have still to send. Release 0.5.0 does not say.
+    /// About how many bytes those moves have still to send. A member that starts does not know.
     pub bytes_left: Option<u64>,
     pub obstacle: Option<Finding>,
     pub absent: Vec<String>,
     /// The end of the suspension, in seconds since 1970.
     pub suspended_until: Option<u64>,
-    /// The directories of the replicas that this member has set aside. Release 0.4.0 deletes them, and sends no list.
-    pub set_aside: Option<Vec<String>>,
+    /// The directories of the replicas that this member has set aside.
+    pub set_aside: Vec<String>,
     /// The last known zone of each member, by its URL.
     pub zones: BTreeMap<String, String>,
-    /// This is `None` without zones, and in release 0.4.0.
+    /// This is `None` without zones.
     pub can_lose_zone: Option<bool>,
 }
 
@@ -140,10 +124,9 @@ pub struct Spread {
 pub struct Finding {
     pub kind: String,
     pub message: String,
-    /// An obstacle has none, nor has a problem of release 0.5.0.
+    /// An obstacle has none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub severity: Option<Severity>,
-    /// Release 0.4.0 sends neither a reason nor a cure.
     #[serde(default)]
     pub reason: String,
     /// A list of [`Cure`](crate::Cure)s. It is parsed late, because a later release may send actions that this one does not know.
@@ -167,17 +150,14 @@ pub struct Peer {
 
 impl Shards {
     pub fn set_aside(&self) -> &[String] {
-        self.spread.as_ref().and_then(|spread| spread.set_aside.as_deref()).unwrap_or(&self.set_aside)
+        self.spread.as_ref().map_or(&self.set_aside, |spread| &spread.set_aside)
     }
 }
 
 impl Finding {
     /// True unless the problem is known to be only a risk.
     pub fn is_unhealthy(&self) -> bool {
-        match self.severity {
-            Some(severity) => severity == Severity::Unhealthy,
-            None => !RISKS_OF_0_5.contains(&&*self.kind),
-        }
+        self.severity != Some(Severity::Risk)
     }
 }
 
@@ -213,10 +193,6 @@ impl Report {
         self.shards.as_ref().map_or(&[], Shards::set_aside)
     }
 
-    pub fn stores_verdicts(&self) -> bool {
-        self.shards.as_ref().is_some_and(|shards| shards.stores_verdicts)
-    }
-
     pub fn has_failed(&self, shard: u16) -> bool {
         self.shards.as_ref().is_some_and(|shards| shards.failed.contains(&shard))
     }
@@ -230,7 +206,7 @@ impl Report {
     }
 
     pub fn members(&self) -> impl Iterator<Item = &String> {
-        self.voters.iter().chain(&self.learners).chain(&self.replicas).chain(&self.others)
+        self.voters.iter().chain(&self.learners).chain(&self.replicas)
     }
 
     /// The URLs at which the members may run.
@@ -240,10 +216,6 @@ impl Report {
 
     pub fn moves_to(&self, member: &str) -> Option<&String> {
         self.moving.iter().find(|it| it.from == member).map(|it| &it.to)
-    }
-
-    pub const fn is_old(&self) -> bool {
-        self.release.is_none()
     }
 
     pub fn leads(&self) -> bool {
@@ -256,7 +228,6 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::error_samples::problems;
 
     fn is_unhealthy(kind: &str, severity: Value) -> bool {
         let finding = json!({"kind": kind, "message": "", "severity": severity});
@@ -269,15 +240,5 @@ mod tests {
         assert!(is_unhealthy("later", json!("unhealthy")));
         assert!(is_unhealthy("later", json!("grave")));
         assert!(!is_unhealthy("later", json!("risk")));
-    }
-
-    #[test]
-    fn the_risks_of_release_0_5_0_are_still_risks() {
-        for kind in RISKS_OF_0_5 {
-            let problem =
-                problems().into_iter().find(|problem| problem.kind() == kind).expect("a known kind");
-            assert_eq!(problem.severity(), Severity::Risk);
-            assert!(!is_unhealthy(kind, Value::Null));
-        }
     }
 }

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use crate::group::peers::{Contact, Reporting};
+use crate::group::peers::Contact;
 use crate::group::raft_state::RaftState;
 use crate::group::time::{Now, Reading};
 use crate::group::warnings::Warning;
@@ -83,10 +83,8 @@ fn voters_time(state: &RaftState) -> Option<u64> {
     let voters = || state.membership.voters();
     let clock_of = |id| match state.peers.contact(id) {
         _ if id == state.id() => Some(now.wall),
-        Contact { reporting: Reporting::Reported(_), clock, .. } if Rule::ClockIsChecked.holds() => {
-            Some(clock.at(now))
-        }
-        Contact { reporting: Reporting::Unknown, .. } => None,
+        Contact { health: Some(_), clock, .. } if Rule::ClockIsChecked.holds() => Some(clock.at(now)),
+        Contact { health: None, .. } => None,
         _ => Some(now.wall),
     };
     majority_time(voters().filter_map(clock_of).collect(), voters().count())

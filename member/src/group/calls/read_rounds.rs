@@ -23,7 +23,7 @@
 //! - **Restarts.** A vote is durable before it is sent, so no member states a lower term afterwards. A response names the start of
 //!   its request.
 //!
-//! raft-rs gets all other requests, and confirms them with heartbeats. Earlier releases state no term, and ignore a stated one.
+//! raft-rs gets all other requests, and confirms them with heartbeats.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -47,7 +47,7 @@ pub(crate) struct PublishedState {
     /// True if this member leads, is not stopping, and has committed an entry of its term. Until then its commit index may lack
     /// entries that an earlier leader has committed.
     pub(crate) may_confirm: bool,
-    /// What the heartbeats of a round carry for followers whose raft thread gets them, as in earlier releases.
+    /// What the heartbeats of a round carry for followers whose raft thread gets them, because they are in another term.
     pub(crate) marks: HeartbeatMarks,
     /// When the raft thread's turn began.
     pub(crate) time: Duration,
@@ -100,10 +100,10 @@ impl ReadRounds {
         self.begun.take().is_some()
     }
 
-    /// True if this member can confirm reads. A leader whose raft thread hangs must not, because its heartbeats would
-    /// prevent an election.
+    /// True if this member can confirm reads. A leader whose raft thread hangs does not, because it is about to be
+    /// replaced.
     pub(crate) fn may_begin(&self, now: Duration) -> bool {
-        let has_hung = self.is_older(ELECTION_TICKS, now) && Rule::HungLeaderBeginsNoRound.holds();
+        let has_hung = self.is_older(ELECTION_TICKS, now);
         self.published.may_confirm && self.confirmed.contains_key(&self.id) && !has_hung
     }
 

@@ -39,7 +39,7 @@ pub(super) struct Link {
     pub(super) leads_to_voter: bool,
     pub(super) bulk: Stream,
     pub(super) urgent: Stream,
-    /// The last response. Release 0.5.0 sends a refusal instead.
+    /// The last response, unless that was a refusal.
     pub(super) response: Option<PingResponse>,
     pub(super) answered_at: Duration,
     /// This is `None` until the present process of the other member has answered.

@@ -11,9 +11,6 @@ use crate::group::raft_state::RaftState;
 use crate::rules::Rule;
 use crate::wire::health::{Delay, Impairment, NodeHealth};
 
-/// Release 0.5.0 sends no distance, and does not notice most waits below this. Under any load it would seem to be the quickest.
-const UNNOTICED_BY_0_5: Duration = Duration::from_millis(300);
-
 /// True if both members report their impairment, and the first one has more faults. A broken link counts before a different
 /// state, because it fails calls.
 pub(crate) fn has_more_faults(one: NodeHealth, other: NodeHealth) -> bool {
@@ -23,16 +20,13 @@ pub(crate) fn has_more_faults(one: NodeHealth, other: NodeHealth) -> bool {
 
 /// The delays by which two members are compared. A distance is no fault, so a member with a higher priority counts as no more
 /// distant than the other one. The other's distance still counts, because a long link hides jitter that a short one shows.
+/// Returns `None` until both have measured their delays.
 fn delays(one: NodeHealth, other: NodeHealth) -> Option<[Delay; 2]> {
     let mut delays = [one.impairment?.delay, other.impairment?.delay];
     if one.leader_priority > other.leader_priority && Rule::PriorityOutranksDistance.holds() {
         delays[0].distance = delays[0].distance.min(delays[1].distance);
     }
-    if delays[1].distance.is_none() {
-        delays[1].excess = delays[1].excess.max(UNNOTICED_BY_0_5);
-    }
-    let counts_distance = delays.iter().all(|delay| delay.distance.is_some());
-    Some(delays.map(|delay| Delay { distance: delay.distance.filter(|_| counts_distance), ..delay }))
+    delays.iter().all(|delay| delay.distance.is_some()).then_some(delays)
 }
 
 /// True if the first member has a far longer delay, and no fewer faults.
@@ -145,13 +139,12 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_distance_counts_only_if_both_know_theirs_and_no_priority_outranks_it() {
+    fn a_distance_counts_only_if_both_have_measured_and_no_priority_outranks_it() {
         let near = member(0, Some(10), 0);
         assert!(is_worse(member(0, Some(150), 0), near));
         assert!(!is_worse(member(0, Some(150), 1), near));
         assert!(is_worse(member(50, Some(150), 1), near));
-        assert!(!is_worse(member(0, Some(150), 0), member(10, None, 0)));
-        assert_eq!([600, 700].map(|ms| is_worse(member(ms, Some(0), 0), member(10, None, 0))), [false, true]);
+        assert!(!is_worse(member(700, Some(150), 0), member(0, None, 0)));
     }
 
     #[test]

@@ -9,7 +9,6 @@ use std::fmt;
 use crate::group::raft_state::RaftState;
 use crate::limits::ELECTION_TICKS;
 use crate::rules::Rule;
-use crate::wire::health::NAMES_SUCCESSORS;
 
 /// How long a replica may lack committed entries, lack a leader after its start, or hang, before that counts.
 pub(crate) const PATIENCE_TICKS: usize = 5 * ELECTION_TICKS;
@@ -90,7 +89,7 @@ impl ReadinessTracker {
         let has_received = state.raft.raft.raft_log.committed >= goal.index && !is_restoring;
         if state.progress.index() >= goal.index {
             self.goal = None;
-            if ticks_since(goal.tick) <= ELECTION_TICKS && !is_doubted_by_earlier_release(state) {
+            if ticks_since(goal.tick) <= ELECTION_TICKS {
                 self.readiness = Readiness::CaughtUp;
             }
         } else if !has_received && ticks_since(goal.tick) > PATIENCE_TICKS {
@@ -99,7 +98,7 @@ impl ReadinessTracker {
     }
 }
 
-/// The commit index of the leader, if that is heard. A leader of 0.4.0 or earlier reports only what this replica has received.
+/// The commit index of the leader, if that is heard.
 fn leader_commit(state: &RaftState) -> Option<u64> {
     let raft = &state.raft.raft;
     let committed = raft.raft_log.committed;
@@ -109,15 +108,6 @@ fn leader_commit(state: &RaftState) -> Option<u64> {
     let reported = state.peers.contact(raft.leader_id).leader_commit;
     let reported = if Rule::ReadinessNeedsLeadersCommit.holds() { reported } else { 0 };
     state.peers.has_reported(raft.leader_id).then_some(reported.max(committed))
-}
-
-/// True if the leader reports no commit index, and does not name this voter as a successor.
-fn is_doubted_by_earlier_release(state: &RaftState) -> bool {
-    let leader = state.peers.contact(state.raft.raft.leader_id);
-    let position = state.membership.voters().position(|id| id == state.id());
-    leader.leader_commit == 0
-        && state.leader_says(NAMES_SUCCESSORS)
-        && position.is_some_and(|at| leader.successors >> at & 1 == 0)
 }
 
 #[cfg(test)]
@@ -191,15 +181,5 @@ mod tests {
         assert_eq!(follower.run(PATIENCE_TICKS, None), Readiness::Behind);
         assert_eq!(follower.run(1, None), Readiness::Leaderless);
         assert_eq!(follower.run(1, commit(100)), Readiness::Behind);
-    }
-
-    #[test]
-    fn a_leader_of_an_earlier_release_must_name_the_voter_as_a_successor() {
-        let naming = |successors| {
-            Some(HeartbeatMarks { flags: NAMES_SUCCESSORS, successors, ..HeartbeatMarks::default() })
-        };
-        let mut follower = Follower::new();
-        assert_eq!(follower.run(ELECTION_TICKS, naming(0b100)), Readiness::Behind);
-        assert_eq!(follower.run(1, naming(0b101)), Readiness::CaughtUp);
     }
 }

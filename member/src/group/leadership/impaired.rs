@@ -177,7 +177,11 @@ mod tests {
         assert_eq!(transfer([cut_off, slow, cut_off]), to(2));
         assert_eq!(transfer([slow, cut_off, impairment(0, 190)]), None);
         assert_eq!(transfer([impairment(0, 40), healthy, healthy]), None);
-        assert_eq!(transfer([cut_off, None, None]), None, "an earlier release may be just as impaired");
+        assert_eq!(
+            transfer([cut_off, None, None]),
+            None,
+            "a voter that has not reported may be just as impaired"
+        );
     }
 
     #[test]

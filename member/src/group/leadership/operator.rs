@@ -6,7 +6,6 @@ use std::time::Duration;
 use super::successors::can_lead;
 use crate::group::raft_state::RaftState;
 use crate::pending::Reply;
-use crate::wire::health::{CHECKS_TRANSFERS, NAMES_SUCCESSORS};
 use crate::{Error, Refusal};
 
 struct TransferCall {
@@ -59,8 +58,7 @@ impl TransferCalls {
             if state.is_leader() {
                 named.wanted.push(call.to);
             } else if state.ticks > call.tick && would_transfer(state, call.to) {
-                // By now a heartbeat says whether the voter was alive at the time of the call. A leader of 0.2
-                // would not check that.
+                // By now a heartbeat says whether the voter was alive at the time of the call.
                 call.has_begun = true;
                 named.wanted.push(call.to);
             }
@@ -84,8 +82,7 @@ fn would_transfer(state: &RaftState, id: u64) -> bool {
     }
     let named = state.peers.contact(state.raft.raft.leader_id).successors;
     let position = state.membership.voters().position(|voter| voter == id);
-    let is_named = position.is_some_and(|at| named >> at & 1 == 1);
-    state.leader_says(CHECKS_TRANSFERS) && (is_named || !state.leader_says(NAMES_SUCCESSORS))
+    position.is_some_and(|at| named >> at & 1 == 1)
 }
 
 /// Why no transfer to this member has begun.
@@ -93,8 +90,6 @@ fn obstacle(state: &RaftState, to: u64) -> Refusal {
     let leader = state.raft.raft.leader_id;
     if !state.peers.has_reported(leader) {
         Refusal::NoLeader
-    } else if !state.is_leader() && !state.leader_says(CHECKS_TRANSFERS) {
-        Refusal::Outdated(state.membership.url_of(leader).to_owned())
     } else if would_transfer(state, to) {
         Refusal::Changing
     } else {

@@ -5,7 +5,6 @@
 
 use std::time::Duration;
 
-use super::changes::JOIN_TIME;
 use crate::Refusal;
 use crate::group::health::tracker;
 use crate::group::raft_state::{Action, RaftState};
@@ -15,6 +14,10 @@ use crate::rules::Rule;
 use crate::wire::health::TAKES_HOLDS;
 use crate::wire::hello::Joiner;
 use crate::wire::version::PROTOCOL_OF_APP_VERSIONS;
+
+/// How long a request to join from an earlier version delays a switch. A member that replaces a lost disk asks several times
+/// within this time.
+const JOIN_TIME: Duration = Duration::from_secs(10);
 
 /// A switch must have been possible for this many ticks. So each member has responded after the last other condition was met, and
 /// one that was stopped just before, to be rolled back, still counts as down.
@@ -127,10 +130,9 @@ mod tests {
     }
 
     #[test]
-    fn no_hold_is_proposed_beside_a_member_of_an_earlier_release() {
+    fn the_first_hold_waits_until_all_members_have_reported_their_protocol() {
         let mut state = RaftState::leader();
         state.hear(2, NodeHealth::good());
-        state.hear(3, NodeHealth { protocol: 3, ..NodeHealth::good() });
         assert!(!takes_holds(&state));
         state.hear(3, NodeHealth::good());
         assert!(takes_holds(&state));

@@ -1,8 +1,6 @@
 //! Membership changes, and the switch to protocol 2. The leader takes one step at a time, and reads the next one from
 //! the membership, so a crash or a new leader only delays a change.
 
-use std::time::Duration;
-
 use raftring::raftpb::ConfChangeType::{ConfChangeAddLearnerNode, ConfChangeAddNode, ConfChangeRemoveNode};
 
 use crate::group::health::tracker;
@@ -21,29 +19,19 @@ use crate::{Config, Failure, MEMBERS_MAX, url};
 /// also be at most an election timeout behind the leader's.
 const LAG_MAX: u64 = 100;
 
-/// How long a request to join from an earlier release delays the upgrade. A member that replaces a lost disk is outside the
-/// membership for a moment, and asks to join several times within this time.
-pub(crate) const JOIN_TIME: Duration = Duration::from_secs(10);
-
 /// Decides who may join.
 pub(crate) struct Admissions {
     require_allow: bool,
     lists_no_other: bool,
-    /// The cluster keeps its protocol until this time. Each request to join from an earlier release postpones it.
-    upgrade_after: Duration,
 }
 
 impl Admissions {
     pub(crate) const fn new(config: &Config) -> Self {
-        Self {
-            require_allow: config.require_allow,
-            lists_no_other: config.lists_no_other(),
-            upgrade_after: Duration::ZERO,
-        }
+        Self { require_allow: config.require_allow, lists_no_other: config.lists_no_other() }
     }
 
     /// Decides on a request to join. A member with an empty data directory repeats that request until it has a snapshot.
-    pub(crate) fn admit(&mut self, state: &RaftState, joiner: &Joiner) -> Option<Action> {
+    pub(crate) fn admit(&self, state: &RaftState, joiner: &Joiner) -> Option<Action> {
         let RaftState { membership, peers, .. } = state;
         let id = joiner.id;
         let url = &*joiner.url;
@@ -65,7 +53,7 @@ impl Admissions {
                 .filter(|id| state.is_leader() && has_failed(id))
                 .map(Action::AllowAgain);
         }
-        if !self.is_compatible(state, joiner) || !state.is_leader() {
+        if !is_compatible(state, joiner) || !state.is_leader() {
             return None;
         }
         match membership.id_at(url) {
@@ -80,41 +68,36 @@ impl Admissions {
             _ => None,
         }
     }
+}
 
-    /// True if the joiner speaks the cluster's protocol. An older joiner also postpones the upgrade. Every member gets each
-    /// request to join, so the next leader postpones the upgrade too.
-    fn is_compatible(&mut self, state: &RaftState, joiner: &Joiner) -> bool {
-        let url = &joiner.url;
-        let speaks = joiner.protocol;
-        let needs = state.membership.protocol();
-        if speaks < PROTOCOL_OF_PACKS.min(state.protocol) {
-            self.upgrade_after = state.now.elapsed + JOIN_TIME;
-        }
-        if speaks < needs {
-            state.warn(Warning::JoinerIsOutdated, || {
-                format!("{url} speaks protocol {speaks}, and cannot join a cluster with {needs}: upgrade it")
-            });
-        }
-        // The joiner learns the cause from the response to its request.
-        if check_app_version(state.membership.app_version, joiner.app_version).is_err() {
-            return false;
-        }
-        // A leader of protocol 1 would promote a read replica.
-        speaks >= needs && (joiner.votes || needs >= PROTOCOL_OF_PACKS) || !Rule::JoinerSpeaksProtocol.holds()
+/// True if the joiner speaks the cluster's protocol, and supports its version of the application.
+fn is_compatible(state: &RaftState, joiner: &Joiner) -> bool {
+    let url = &joiner.url;
+    let speaks = joiner.protocol;
+    let needs = state.membership.protocol();
+    if speaks < needs {
+        state.warn(Warning::JoinerIsOutdated, || {
+            format!("{url} speaks protocol {speaks}, and cannot join a cluster with {needs}: upgrade it")
+        });
+        return false;
     }
+    // The joiner learns the cause from the response to its request.
+    if check_app_version(state.membership.app_version, joiner.app_version).is_err() {
+        return false;
+    }
+    // Protocol 1 has no read replicas.
+    joiner.votes || needs >= PROTOCOL_OF_PACKS
+}
 
-    /// At the leader, switches to protocol 2 once all members have reported that they speak it. Earlier
-    /// releases cannot join then.
-    pub(crate) fn upgrade(&self, state: &RaftState) -> Option<Action> {
-        let speaks_it = |id| state.peers.health(id).protocol >= PROTOCOL_OF_PACKS;
-        let is_due = state.is_leader()
-            && state.membership.protocol() < PROTOCOL_OF_PACKS.min(state.protocol)
-            && state.membership.is_bootstrapped()
-            && state.now.elapsed >= self.upgrade_after
-            && !state.raft.raft.has_pending_conf()
-            && (state.peers.others().all(speaks_it) || !Rule::AllSpeakProtocol.holds());
-        is_due.then_some(Action::Upgrade)
-    }
+/// At the leader, switches to protocol 2 once all members have reported that they speak it.
+pub(crate) fn switch_protocol(state: &RaftState) -> Option<Action> {
+    let speaks_it = |id| state.peers.health(id).protocol >= PROTOCOL_OF_PACKS;
+    let is_due = state.is_leader()
+        && state.membership.protocol() < PROTOCOL_OF_PACKS.min(state.protocol)
+        && state.membership.is_bootstrapped()
+        && !state.raft.raft.has_pending_conf()
+        && (state.peers.others().all(speaks_it) || !Rule::AllSpeakProtocol.holds());
+    is_due.then_some(Action::Upgrade)
 }
 
 /// At the leader, promotes a learner that has caught up, or removes a member that is marked as leaving. `own`
@@ -196,12 +179,14 @@ pub(crate) fn check_settings(config: &Config, state: &RaftState) -> Result<(), F
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use raftring::Plaintext;
 
     use super::*;
 
     fn admissions(require_allow: bool) -> Admissions {
-        Admissions { require_allow, lists_no_other: false, upgrade_after: Duration::ZERO }
+        Admissions { require_allow, lists_no_other: false }
     }
 
     fn joiner(url: &str, protocol: u32) -> Joiner {
@@ -237,16 +222,20 @@ mod tests {
     }
 
     #[test]
-    fn an_upgrade_waits_for_all_members_and_for_joiners_of_an_earlier_release() {
+    fn a_joiner_must_speak_the_protocol_of_the_cluster() {
         let mut state = RaftState::leader();
-        let mut admissions = admissions(false);
+        Arc::make_mut(&mut state.membership).needs = 3;
+        let is_admitted =
+            |protocol| admissions(false).admit(&state, &joiner("http://m4:1", protocol)).is_some();
+        assert_eq!([2, 3].map(is_admitted), [false, true]);
+    }
+
+    #[test]
+    fn the_switch_to_protocol_2_waits_for_all_members() {
+        let mut state = RaftState::leader();
         state.hear(2, NodeHealth::good());
-        assert_eq!(admissions.upgrade(&state), None);
+        assert_eq!(switch_protocol(&state), None);
         state.hear(3, NodeHealth::good());
-        assert_eq!(admissions.upgrade(&state), Some(Action::Upgrade));
-        admissions.admit(&state, &joiner("http://m2:1", 1));
-        assert_eq!(admissions.upgrade(&state), None);
-        state.pass(state.ticks_in(JOIN_TIME));
-        assert_eq!(admissions.upgrade(&state), Some(Action::Upgrade));
+        assert_eq!(switch_protocol(&state), Some(Action::Upgrade));
     }
 }

@@ -6,9 +6,7 @@ use crate::Refusal;
 use crate::apply::work::Decided;
 use crate::group::health::tracker;
 use crate::group::leadership::wish::Cause;
-use crate::group::peers::{Contact, Reporting};
 use crate::group::raft_state::{Action, RaftState};
-use crate::limits::RECENT_TICKS;
 use crate::rules::Rule;
 use crate::wire::command::{Command, Kind};
 use crate::wire::conf_change_result::ConfChangeResult;
@@ -76,19 +74,9 @@ fn decide_removal(state: &RaftState, own: NodeHealth, id: u64) -> (ConfChangeRes
     }
 }
 
-/// A removal cannot be cancelled while a voter of an earlier release runs. That voter would keep the mark, and
-/// act on it as a leader.
 fn decide_cancellation(state: &RaftState, id: u64) -> (ConfChangeResult, u64) {
-    let mut may_lead = state.peers.others().filter(|id| !state.membership.members[id].is_read_replica);
-    let obstacle = may_lead.find_map(|id| match state.peers.contact(id) {
-        Contact { reporting: Reporting::Reported(health), .. } if health.reads_conf_change_results => None,
-        Contact { reporting: Reporting::Unknown, silent_ticks, .. } => {
-            (silent_ticks <= RECENT_TICKS).then_some((ConfChangeResult::Later, 0))
-        }
-        _ => state.peers.responds(id).then_some((ConfChangeResult::Outdated, id)),
-    });
     if state.membership.members.contains_key(&id) {
-        obstacle.unwrap_or((ConfChangeResult::Cancelled, id))
+        (ConfChangeResult::Cancelled, id)
     } else {
         (ConfChangeResult::NotAMember, id)
     }

@@ -6,23 +6,21 @@
 use std::time::Duration;
 
 use crate::group::health::tracker;
-use crate::group::peers::{Contact, Reporting};
+use crate::group::peers::Contact;
 use crate::group::raft_state::RaftState;
 use crate::group::warnings::Warning;
 use crate::limits::RECENT_TICKS;
 use crate::rules::Rule;
 use crate::wire::command::{Command, Kind};
 use crate::wire::conf_change_result::ConfChangeResult;
-use crate::wire::health::{NodeHealth, TAKES_MOVES};
+use crate::wire::health::NodeHealth;
 use crate::wire::hello::Identity;
-use crate::wire::version::{PROTOCOL_OF_MOVES, PROTOCOL_OF_PACKS};
 use crate::{Failure, Refusal, url};
 
 /// A member that is not reached at its new URL warns after this time.
 const REACH_TIME: Duration = Duration::from_secs(5);
 
-/// Returns the command for a call, and the term whose leader is known to understand the command. A leader of an earlier release
-/// would refuse the whole batch, and all later writes of this member.
+/// Returns the command for a call, and the term in which it may be appended. In a later term the call is checked again.
 pub(crate) fn request(state: &RaftState, id: u64, url: &str) -> Result<(Command, u64), Refusal> {
     state.membership.check_move(id, url)?;
     state.check_scheme_of(url).map_err(Refusal::Url)?;
@@ -32,9 +30,6 @@ pub(crate) fn request(state: &RaftState, id: u64, url: &str) -> Result<(Command,
         && (state.peers.contact(leader).leader_term != term || !state.peers.has_reported(leader))
     {
         return Err(Refusal::NoLeader);
-    }
-    if !state.is_leader() && !state.leader_says(TAKES_MOVES) {
-        return Err(Refusal::Outdated(state.membership.url_of(leader).to_owned()));
     }
     Ok((Command { client: id, ..Command::new(Kind::Move, url.to_owned()) }, term))
 }
@@ -53,17 +48,13 @@ pub(crate) fn obstacle(
         return Some((ConfChangeResult::NotAMember, request.client));
     }
     let of_member = |id: u64| {
-        let Contact { reporting, silent_ticks, .. } = peers.contact(id);
-        let health = match reporting {
+        let health = match peers.contact(id) {
             _ if id == state.id() => own,
-            Reporting::Unknown if silent_ticks <= RECENT_TICKS => return Some((ConfChangeResult::Later, 0)),
-            // In protocol 1 the member that is down may be the old release that keeps the cluster at that protocol.
-            Reporting::Unknown if membership.protocol() >= PROTOCOL_OF_PACKS => return None,
-            _ => peers.health(id),
+            Contact { health: Some(health), .. } => health,
+            Contact { silent_ticks, .. } => {
+                return (silent_ticks <= RECENT_TICKS).then_some((ConfChangeResult::Later, 0));
+            }
         };
-        if health.protocol < PROTOCOL_OF_MOVES {
-            return Some((ConfChangeResult::Outdated, id));
-        }
         (url::is_secure(request.url()) && !health.has_tls && id != request.client)
             .then_some((ConfChangeResult::NoCertificate, id))
     };

@@ -19,7 +19,6 @@ use crate::wire::health::{
     CAN_LOSE_VOTER, CHECKS_TRANSFERS, HeartbeatMarks, LEADER_DIFFERS, NAMES_SUCCESSORS, NodeHealth,
     SHARD_IS_FULL, TAKES_HOLDS, TAKES_MOVES,
 };
-use crate::wire::version::PROTOCOL_OF_MOVES;
 use crate::{Problem, StateMachine};
 
 /// How long a cluster counts as superseded after the last notice from a recovered cluster.
@@ -149,12 +148,9 @@ impl<S: StateMachine> Node<S> {
 
     /// What this node adds to its heartbeats.
     pub(super) fn heartbeat_marks(&self) -> HeartbeatMarks {
-        let mut flags = CHECKS_TRANSFERS | NAMES_SUCCESSORS;
+        let mut flags = CHECKS_TRANSFERS | NAMES_SUCCESSORS | TAKES_MOVES;
         if self.health_tracker.can_lose_voter() {
             flags |= CAN_LOSE_VOTER;
-        }
-        if self.state.protocol >= PROTOCOL_OF_MOVES {
-            flags |= TAKES_MOVES;
         }
         if self.takes_holds {
             flags |= TAKES_HOLDS;

@@ -22,7 +22,7 @@ use crate::snapshot::base::MemberBase;
 use crate::snapshot::checkpoint::SnapshotMeta;
 use crate::wal::record::StoredEntry;
 use crate::wire::command::{Command, Kind};
-use crate::wire::health::{CAN_LOSE_VOTER, NAMES_SUCCESSORS};
+use crate::wire::health::CAN_LOSE_VOTER;
 use crate::wire::ids::ReplicaId;
 use crate::wire::membership::Membership;
 use crate::wire::version::is_later_membership;
@@ -241,12 +241,7 @@ impl<S: StateMachine> Node<S> {
     fn prepare_to_send(&mut self, message: &mut Message) {
         match message.get_msg_type() {
             eraftpb::MessageType::MsgHeartbeat => self.heartbeat_marks().write(message),
-            eraftpb::MessageType::MsgHeartbeatResponse => {
-                let mut health = self.health();
-                // A leader of an earlier release ignores `is_stopping`, but does not count on a member that is behind.
-                health.is_behind |= health.is_stopping && !self.state.leader_says(NAMES_SUCCESSORS);
-                health.write(message);
-            }
+            eraftpb::MessageType::MsgHeartbeatResponse => self.health().write(message),
             // Raft does not use this field here. The receiver may have been down at the verdict, and not have the table yet.
             eraftpb::MessageType::MsgSnapshot => message.reject = self.is_known_to_differ(message.to),
             eraftpb::MessageType::MsgReadIndex if message.from == self.state.id() => {

@@ -35,7 +35,7 @@ pub struct Status {
     /// a cluster with shards has none.
     pub replicas: Vec<String>,
     /// The URLs of the members whose removal is pending, sorted. With [`Shards`](crate::Shards) every removal is pending while
-    /// the shards remove the member's replicas. Without shards, only a caller or a leader of release 0.3.0 or earlier leaves a
+    /// the shards remove the member's replicas. Without shards, only a log of release 0.3.0 or earlier can have a
     /// removal pending, until the others are a majority: see [`Member::cancel_removal`](crate::Member::cancel_removal).
     pub leaving: Vec<String>,
     /// The old and the new URL of each member whose [URL change](crate::Member::move_member) is pending, sorted. The other lists

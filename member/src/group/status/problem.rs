@@ -7,8 +7,6 @@
 //! 2. Code that finds it. Without shards that is `Node::view`. With shards it is `shards/health/cluster_view.rs`, or `zones.rs`
 //!    beside it: of the nodes' problems only those of the root group reach the status.
 //! 3. A sample in `error_samples.rs`, and an entry in `docs/troubleshooting.md`. The tests ask for both.
-//!
-//! `raftring-ctl` 0.5.0 ignores the severity. It prints a new kind as a note, and still counts the cluster as healthy.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -10,7 +10,7 @@ use super::problem::Details;
 use super::problem::Problem;
 use crate::apply::progress::Progress;
 use crate::group::health::readiness::{PATIENCE_TICKS, Readiness, Unready};
-use crate::group::peers::{Contact, Reporting};
+use crate::group::peers::Contact;
 use crate::group::raft_state::RaftState;
 use crate::group::storage::catch_up::CatchUp;
 use crate::group::time::Reading;
@@ -212,14 +212,13 @@ impl View {
 /// At the leader, the other members.
 pub(crate) fn describe_peers(state: &RaftState) -> Vec<Peer> {
     let describe = |id| {
-        let Contact { reporting, silent_ticks, .. } = state.peers.contact(id);
-        let applied =
-            if let Reporting::Reported(health) = reporting { health.applied } else { state.matched(id) };
+        let Contact { health, silent_ticks, .. } = state.peers.contact(id);
+        let applied = health.map_or_else(|| state.matched(id), |health| health.applied);
         Peer {
             url: state.membership.url_of(id).to_owned(),
             // The peer's report is from the last heartbeat, so it is compared with the commit index of that time.
             lag: state.indexes_ago(2).committed.saturating_sub(applied),
-            is_lag_known: applied > 0 || !matches!(reporting, Reporting::Unknown),
+            is_lag_known: applied > 0 || health.is_some(),
             // The tick that is under way is counted already.
             silence: state.tick.saturating_mul(silent_ticks.saturating_sub(1) as u32),
         }

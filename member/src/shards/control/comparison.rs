@@ -159,7 +159,7 @@ impl Comparison {
 fn reported_hash(own: AnswerHash, replica: Placed, reports: &MemberReports) -> Option<u32> {
     let mut hashes = reports.of(replica.home)?.hashes(own.shard as u16).iter();
     let found = hashes.find(|hash| (hash.first, hash.last) == (own.first, own.last))?;
-    [replica.id, ReplicaId(0)].contains(&found.replica_id()).then_some(found.hash)
+    (found.replica_id() == replica.id).then_some(found.hash)
 }
 
 /// Each hash weighs as much as the replicas that have it, without the copies, and at least 1. A replica that has no hash yet may

@@ -32,6 +32,15 @@ impl<'a> Context<'a> {
     pub(crate) fn sources(&self, shard: u16) -> Option<Sources<'a>> {
         Some(Sources { shard, row: self.table.row(shard)?, reports: self.reports })
     }
+
+    /// Fails if a member of 0.5.0 or earlier reports, beside which a repair could destroy a shard. A member usually drops such
+    /// reports, but only once the hello of their sender has arrived.
+    pub(super) fn check_releases(&self) -> Result<(), Refusal> {
+        match self.reports.iter().find(|(_, report)| !report.follows_verdicts) {
+            Some((member, _)) => Err(Refusal::Outdated(self.root.membership.member_url(member).to_owned())),
+            None => Ok(()),
+        }
+    }
 }
 
 /// What an edit needs next, given the current table.

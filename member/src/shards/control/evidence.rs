@@ -49,15 +49,13 @@ impl Liveness {
 }
 
 impl<'a> Evidence<'a> {
-    /// Fails if the monitors are too few, or if one is of a release that does not testify.
+    /// Fails if the monitors are too few, or if one is outdated.
     pub(super) fn gather(
         context: &'a Context<'a>,
         probe: Option<&'a OperatorProbe>,
     ) -> Result<Self, Refusal> {
         let Context { root, reports, .. } = context;
-        if let Some((member, _)) = reports.iter().find(|(_, report)| !report.is_monitor) {
-            return Err(Refusal::Outdated(root.membership.member_url(member).to_owned()));
-        }
+        context.check_releases()?;
         let voters = root.membership.voting_members();
         let monitors = voters.clone().filter(|id| reports.hears(*id)).count();
         if 2 * monitors <= voters.count() && Rule::MonitorsAreMajority.holds() {

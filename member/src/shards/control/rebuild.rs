@@ -28,7 +28,7 @@ impl Rebuild {
     }
 
     pub(super) fn step(&mut self, context: &Context<'_>, is_settled: bool) -> Step {
-        let Context { table, root, reports, .. } = context;
+        let table = context.table;
         let Some(sources) = context.sources(self.shard) else {
             return Step::Refused(Refusal::NothingToRebuild);
         };
@@ -41,9 +41,8 @@ impl Rebuild {
         if !row.listed().any(|it| *it == replica) {
             return Step::Refused(Refusal::NothingToRebuild);
         }
-        // A leader of the root group that is of 0.4.0 would forget that the directory must be kept.
-        if let Some((outdated, _)) = reports.iter().find(|(_, report)| report.is_outdated()) {
-            return Step::Refused(Refusal::Outdated(root.membership.member_url(outdated).to_owned()));
+        if let Err(refusal) = context.check_releases() {
+            return Step::Refused(refusal);
         }
         if self.is_being_copied(row, replica, context) {
             return self.source.as_mut().map_or(Step::Done, |choice| choice.step(context, is_settled));

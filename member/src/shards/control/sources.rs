@@ -44,7 +44,7 @@ impl Sources<'_> {
         self.is_empty(replica) || report.is_some_and(|it| it.copies.binary_search(&self.shard.into()).is_ok())
     }
 
-    /// A report may be ahead of the table, and is all that a member of release 0.5.0 has.
+    /// A report may be ahead of the table.
     pub(super) fn differs(self, replica: Placed) -> bool {
         let mut reported = self.reports.of(replica.home).into_iter().flat_map(|report| &report.different);
         self.row.differs(replica.id) || reported.any(|it| it.shard == u32::from(self.shard))

@@ -1,8 +1,8 @@
 //! The calls with which an operator changes which replicas [differ](super::sources): the result of a check, and the choice of a
 //! replica.
 //!
-//! Each call writes the row even if that seems to change nothing. A replica may remember a verdict that a planner of release 0.5.0
-//! has dropped.
+//! Each call writes the row even if that seems to change nothing. A replica may remember a verdict that is missing from
+//! a table of release 0.5.0.
 
 use super::context::{Context, Step};
 use super::sources::Sources;
@@ -64,9 +64,7 @@ impl Choice {
     /// Returns the row for the next table, in which all other replicas that have a state differ.
     pub(super) fn chosen_row(&mut self, sources: Sources<'_>, context: &Context<'_>) -> Result<Row, Refusal> {
         let Context { table, root, reports, .. } = context;
-        if let Some((outdated, _)) = reports.iter().find(|(_, report)| !report.follows_verdicts) {
-            return Err(Refusal::Outdated(root.membership.member_url(outdated).to_owned()));
-        }
+        context.check_releases()?;
         let at_member = sources.row.replicas.iter().find(|it| it.home == self.member);
         let chosen = *at_member.filter(|it| !sources.is_empty(**it)).ok_or(Refusal::NothingToRebuild)?;
         if !reports.hears(self.member) {
@@ -158,6 +156,15 @@ mod tests {
         let result = run();
         SWITCHED_OFF.set(Vec::new());
         result
+    }
+
+    #[test]
+    fn a_choice_is_refused_while_an_outdated_member_reports() {
+        let outdated = Arc::new(reports([MemberReport::default()]));
+        let result = different_after(false, true, |context| {
+            Choice::new(0, MemberId(1)).step(&Context { reports: &outdated, ..*context }, true)
+        });
+        assert!(matches!(result, Err(Refusal::Outdated(_))), "{result:?}");
     }
 
     #[test]

@@ -74,16 +74,13 @@ impl ClusterClock {
         self.agreed_time(now).filter(|_| Rule::SuspensionUsesClusterClock.holds()).unwrap_or(now.wall)
     }
 
-    /// The time for the queries of a shard. The agreed time stands in while no leader reports one, as in release 0.5.0 and just
-    /// after an election. Returns `None` only while the other members may still supply one of the two. Those of 0.4.0 never do: their
-    /// reports have no time, and without spread shards they send none.
+    /// The time for the queries of a shard. The agreed time stands in while no leader reports one, as just after an election.
+    /// Returns `None` only while the other members may still supply one of the two.
     pub(crate) fn query_time(&self, shard: u16, reports: &MemberReports, now: Now) -> Option<u64> {
         let leader = reports.leader(shard).filter(|_| Rule::QueryUsesLeadersClock.holds());
         let stamp = leader.and_then(|(member, leader)| Some(reports.continued(member, leader.next_stamp?)));
-        let has_earlier_release = || reports.iter().any(|(_, report)| !report.follows_verdicts);
         let are_reports_overdue = self.reports_due_at.is_some_and(|at| at <= now.elapsed);
-        let own = || (are_reports_overdue || has_earlier_release()).then_some(now.wall);
-        stamp.or_else(|| self.agreed_time(now)).or_else(own)
+        stamp.or_else(|| self.agreed_time(now)).or_else(|| are_reports_overdue.then_some(now.wall))
     }
 
     pub(crate) const fn hears_clock_ahead(&self) -> bool {
@@ -144,20 +141,8 @@ mod tests {
     }
 
     #[test]
-    fn queries_do_not_wait_for_a_time_from_members_that_report_none() {
-        let now = Now { elapsed: Duration::ZERO, wall: HOUR };
-        let own = || MemberReport { follows_verdicts: true, ..report(1) };
-        let mut clock = ClusterClock::default();
-        assert_eq!(clock.query_time(0, &reports([own()]), now), None);
-
-        let beside_0_4 = reports([own(), MemberReport::default(), MemberReport::default()]);
-        clock.review(&beside_0_4, &members(3), now);
-        assert_eq!(clock.query_time(0, &beside_0_4, now), Some(HOUR));
-    }
-
-    #[test]
     fn queries_wait_for_reports_until_an_election_timeout_after_the_root_leader_is_known() {
-        let alone = reports([MemberReport { follows_verdicts: true, ..report(1) }]);
+        let alone = reports([report(1)]);
         let mut clock = ClusterClock::default();
         let mut time_at = |seconds, has_leader| {
             let now = Now { elapsed: Duration::from_secs(seconds), wall: HOUR };

@@ -148,7 +148,7 @@ mod tests {
     #[test]
     fn a_link_that_fails_in_one_direction_counts_at_both_ends() {
         let all = [1, 2, 3, 4];
-        let heard = reports([hearing(&all), hearing(&[2, 3, 4]), hearing(&all), hearing(&[])]);
+        let heard = reports([hearing(&all), hearing(&[2, 3, 4]), hearing(&all), hearing(&all)]);
         assert_eq!(broken(&heard, PATIENCE), [(MemberId(1), MemberId(2))]);
         assert_eq!([1, 3].map(|own| count_unreachable(MemberId(own), &heard, &members(4))), [1, 0]);
     }

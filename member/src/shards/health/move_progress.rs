@@ -18,7 +18,7 @@ use crate::wire::report::Stage;
 const STALL_ELECTIONS: u32 = 30;
 
 /// Another move is given up after this many, plus `TRANSFER_FACTOR` times its snapshot's transfer time. That leaves time for a `save` or a
-/// `restore` that works without writing or reading, and for members of 0.4.0, which report no progress.
+/// `restore` that works without writing or reading.
 const ABANDON_ELECTIONS: u32 = 300;
 const TRANSFER_FACTOR: u64 = 20;
 

@@ -64,7 +64,7 @@ impl World<'_> {
         let may_lose_disk = spare_voters > 0;
         let may_remove =
             self.cluster.removed.is_none() && spare_voters > usize::from(self.machines[at].config.votes);
-        // A third of the removals and upgrades take a rarer form.
+        // A third of the removals take a rarer form.
         let is_rare = count < 10;
         match fault {
             SingleFault::Stop => {
@@ -78,7 +78,7 @@ impl World<'_> {
                 self.cluster.removed = Some((at, self.now));
                 let operator = self.random_machine();
                 if is_rare {
-                    // An earlier release only marks the member.
+                    // The logs of 0.3.0 have such entries, which only mark the member.
                     self.order(operator, Kind::Remove, at);
                 } else {
                     drop(self.order_removal(operator, ConfChangeRequest::Remove, at));
@@ -92,20 +92,21 @@ impl World<'_> {
             SingleFault::DamagedBlock => self.damage_block(at, may_lose_disk),
             SingleFault::CutSegment => self.cut_segment(at, may_lose_disk),
             SingleFault::Downgrade => self.downgrade(at),
-            SingleFault::Upgrade => {
-                // The operator mostly forgets one member.
-                for other in (0..MACHINES).filter(|other| *other != at || is_rare) {
-                    self.upgrade(other);
-                }
-            }
+            SingleFault::Upgrade => self.upgrade_all(),
+            SingleFault::UrlChange if self.machines[at].config.protocol < PROTOCOL => self.upgrade_all(),
             SingleFault::UrlChange => self.begin_move(at),
         }
     }
 
-    /// Restarts a member of the first release as a member of this release.
-    pub(super) fn upgrade(&mut self, at: usize) {
-        if self.machines[at].config.protocol < PROTOCOL && !self.is_broken(at) {
-            self.end(at, End::Kill);
+    /// Stops all members of protocol 1, and starts them with the latest protocol. A member that is broken stays so.
+    pub(super) fn upgrade_all(&mut self) {
+        for at in 0..MACHINES {
+            if self.machines[at].config.protocol == PROTOCOL {
+                continue;
+            }
+            if !self.is_broken(at) {
+                self.end(at, End::Kill);
+            }
             self.machines[at].config.protocol = PROTOCOL;
             self.counts.upgrades += 1;
         }

@@ -4,7 +4,6 @@ use super::operations::DATABASE;
 use super::{MACHINES, Process, World};
 use crate::group::membership::conf_change_requests::ConfChangeRequest;
 use crate::group::ports::Input;
-use crate::limits::PROTOCOL;
 use crate::sim::Broken;
 use crate::sim::counts::Counts;
 use crate::sim::faults::End;
@@ -13,7 +12,6 @@ use crate::sim::operator::poll;
 use crate::sim::sweeps::{with_seeds, without_panic};
 use crate::sim::world::{FOR_EVER, MS, SECOND};
 use crate::wire::hello::Joiner;
-use crate::wire::version::FIRST_PROTOCOL;
 use crate::{Backup, Error, Pending};
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -24,13 +22,12 @@ enum Operation {
     Transfer,
     Move,
     Stop,
-    Upgrade,
     Backup,
 }
 
-const OPERATIONS: [Operation; 8] = {
+const OPERATIONS: [Operation; 7] = {
     use Operation::*;
-    [Join, Remove, Allow, Transfer, Move, Stop, Upgrade, Backup]
+    [Join, Remove, Allow, Transfer, Move, Stop, Backup]
 };
 
 #[derive(Clone, Copy, Debug)]
@@ -136,11 +133,6 @@ impl Case<'_> {
                     process.mail.closed = true;
                 }
                 world.announce_stop(process);
-            }
-            Operation::Upgrade => {
-                self.hit.push(process);
-                world.machines[process].config.protocol = PROTOCOL;
-                world.end(process, End::Kill);
             }
             Operation::Backup => {
                 if is_wrong {
@@ -268,22 +260,8 @@ fn run(seed: u64, operation: Operation, mishap: Mishap, asks_leader: bool) -> Re
         machine.app.state = List::new(kinds);
     }
     world.machines[SPARE].is_off = true;
-    if operation == Operation::Upgrade {
-        for machine in &mut world.machines[..SPARE] {
-            machine.config.protocol = FIRST_PROTOCOL;
-        }
-    }
     world.run_until(|world| world.settled_voters() == 3)?;
     world.run_for(2 * SECOND)?;
-    if operation == Operation::Upgrade {
-        for at in 0..2 {
-            world.upgrade(at);
-            world.run_for(5 * SECOND)?;
-        }
-        // Machine 2 is the last of its release, and follows.
-        let call = world.transfer(0, 0);
-        world.answer_of(call)?.map_err(|error| error.to_string())?;
-    }
     let leader = world.leader().ok_or("no leader")?;
     let voters = [0, 1, 2].map(|offset| (leader + offset) % 3);
     let caller = voters[usize::from(!asks_leader)];

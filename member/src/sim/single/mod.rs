@@ -38,8 +38,6 @@ use super::faults::{End, Ending, Fault, Strike};
 use super::history::{List, Step, check};
 use super::world::{CLOCK_ERROR, EPOCH, Handled, SECOND};
 use super::{Broken, SimDir};
-use crate::limits::PROTOCOL;
-use crate::wire::version::FIRST_PROTOCOL;
 use crate::{Failure, Refusal};
 
 type World<'a> = super::world::World<'a, Single>;
@@ -65,7 +63,6 @@ struct Single {
     removed: Option<(usize, u64)>,
     /// The member that the operator removes by mistake, unless that was refused.
     mistaken: Option<u64>,
-    may_roll_back: bool,
     may_all_leave: bool,
     /// Two machines may have the directory of one member.
     may_have_copy: bool,
@@ -135,10 +132,6 @@ impl Cluster for Single {
         machine.app.calls.clear();
         if ending.end == End::LostDisk {
             machine.app.state = List::new(machine.app.state.kinds);
-            // The operator may roll the member back, or try to.
-            if ending.seed.is_multiple_of(3) && world.cluster.may_roll_back {
-                machine.config.protocol = FIRST_PROTOCOL;
-            }
         }
     }
 
@@ -212,7 +205,6 @@ impl Cluster for Single {
                 world.counts.removals += 1;
                 world.end(at, End::LostDisk);
             }
-            Failure::Format(_) if machine.config.protocol < PROTOCOL => world.upgrade(at),
             failure => return Err(failure.to_string()),
         }
         Ok(())

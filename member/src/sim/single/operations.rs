@@ -2,7 +2,7 @@
 
 use raftring::raft_rs::Member as _;
 
-use super::scenarios::with_cluster;
+use super::scenarios::{assert_needs, with_cluster};
 use super::{FAULTS_END, MACHINES, Process, World};
 use crate::group::calls::backups::Wanted;
 use crate::group::calls::reads::Reader;
@@ -12,7 +12,7 @@ use crate::rules::Rule;
 use crate::sim::Broken;
 use crate::sim::counts::Counts;
 use crate::sim::faults::End;
-use crate::sim::history::{History, Kinds, List, Step};
+use crate::sim::history::{History, Kinds, List, Step, check};
 use crate::sim::operator::begin;
 use crate::sim::sweeps::without;
 use crate::sim::world::{FOR_EVER, MS, SECOND};
@@ -452,23 +452,24 @@ fn an_allow_admits_one_member_however_often_it_is_given() {
 
 #[test]
 #[ignore = "long"]
-fn the_protocol_waits_for_a_dead_member_of_an_earlier_release() {
-    let mut counts = Counts::default();
-    let mut world = World::calm(0, 1 << 10, &mut counts);
-    for machine in &mut world.machines {
-        machine.config.protocol = FIRST_PROTOCOL;
-    }
-    world.run_until(|world| world.settled_voters() == MACHINES).expect("a cluster");
-    world.switch_off(3);
-    for at in 0..3 {
-        world.upgrade(at);
-    }
-    world.pass(15 * SECOND);
-    world.assert_serves(0);
-    assert_eq!(world.process(0).view().membership.protocol(), FIRST_PROTOCOL);
-    assert_eq!(world.remove(0, 3), Ok(()));
-    world.pass(SECOND);
-    assert_eq!(world.process(0).view().membership.protocol(), PROTOCOL_OF_PACKS);
+fn the_protocol_waits_for_a_member_that_is_down_since_the_upgrade() {
+    assert_needs(Rule::AllSpeakProtocol, "has not waited", |seed| {
+        let mut counts = Counts::default();
+        let mut world = World::calm(seed, 1 << 10, &mut counts);
+        let protocol = |world: &mut World<'_>| world.process(0).view().membership.protocol();
+        for machine in &mut world.machines {
+            machine.config.protocol = FIRST_PROTOCOL;
+        }
+        world.run_until(|world| world.settled_voters() == MACHINES)?;
+        world.switch_off(3);
+        world.upgrade_all();
+        world.run_for(15 * SECOND)?;
+        world.assert_serves(0);
+        check(protocol(&mut world) == FIRST_PROTOCOL, || "the switch has not waited".into())?;
+        assert_eq!(world.remove(0, 3), Ok(()));
+        world.run_for(SECOND)?;
+        check(protocol(&mut world) == PROTOCOL_OF_PACKS, || "the protocol stays".into())
+    });
 }
 
 /// Two of three members start from old copies of their directories, and elect a leader. Then the third one returns.

@@ -2,19 +2,16 @@
 
 use std::panic::catch_unwind;
 
-use super::scenarios::{assert_needs, with_cluster};
+use super::scenarios::with_cluster;
 use super::{FAULTS_END, MACHINES, ReadAtOnce, World};
 use crate::group::calls::backups::Wanted;
 use crate::group::calls::reads::Reader;
 use crate::group::membership::conf_change_requests::ConfChangeRequest;
 use crate::group::ports::Input;
 use crate::rules::Rule;
-use crate::sim::counts::Counts;
-use crate::sim::history::check;
 use crate::sim::operator::begin;
 use crate::sim::sweeps::without;
-use crate::sim::world::{Event, FOR_EVER, MS, SECOND};
-use crate::wire::version::FIRST_PROTOCOL;
+use crate::sim::world::{Event, MS, SECOND};
 
 impl World<'_> {
     /// Returns true if a read that begins now is answered within `time`.
@@ -114,27 +111,5 @@ fn a_backup_that_arrives_during_a_round_does_not_wait_for_a_tick() {
         world.input(leader, Input::Read(Reader::Backup(begin().0, Wanted::Bytes)));
         world.pass(MS);
         assert!(world.serves_read(leader, 30 * MS));
-    });
-}
-
-#[test]
-fn reads_do_not_keep_a_hung_leader_in_office_among_earlier_releases() {
-    assert_needs(Rule::HungLeaderBeginsNoRound, "is not replaced", |seed| {
-        let mut counts = Counts::default();
-        let mut world = World::calm(seed, 1 << 20, &mut counts);
-        for machine in &mut world.machines {
-            machine.config.protocol = FIRST_PROTOCOL;
-        }
-        world.run_until(|world| world.settled_voters() == MACHINES)?;
-        world.run_for(SECOND)?;
-        let leader = world.leader().expect("a leader");
-        let term = world.term();
-        // Its other threads go on, and only the raft threads of the followers respond to them.
-        world.machines[leader].raft_thread_until = FOR_EVER;
-        for _ in 0..50 {
-            world.soon(1, leader, Event::Own(ReadAtOnce));
-            world.run_for(100 * MS)?;
-        }
-        check(world.term() > term, || "the leader is not replaced".into())
     });
 }

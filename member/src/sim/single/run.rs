@@ -25,12 +25,8 @@ impl<'a> World<'a> {
             _ => Limits::SMALLEST.set(),
         }
         let releases = pick(seed, 11, [0, 1, 2]);
-        let cluster = Single {
-            takes_backups: pick(seed, 12, [0, 0, 1]) > 0,
-            may_roll_back: releases < 2,
-            may_move_back: true,
-            ..Single::default()
-        };
+        let cluster =
+            Single { takes_backups: pick(seed, 12, [0, 0, 1]) > 0, may_move_back: true, ..Single::default() };
         let mut world = Self::empty(seed, cluster, counts);
         world.pick_conditions(MACHINES);
         world.faults_end = FAULTS_END;
@@ -47,9 +43,9 @@ impl<'a> World<'a> {
                 pick(seed, 5, [1_024, 2_048, 16_384])
             };
             config.require_allow = pick(seed, 6, [0, 0, 1]) > 0;
-            // A read replica needs all members to be of this release.
+            // Some clusters write the logs of protocol 1 until their upgrade. That protocol has no read replicas.
             match releases {
-                1 if world.random(3) > 0 => config.protocol = FIRST_PROTOCOL,
+                1 => config.protocol = FIRST_PROTOCOL,
                 2 => config.votes = is_initial,
                 _ => {}
             }

@@ -16,7 +16,6 @@ use crate::sim::operator::begin;
 use crate::sim::sweeps::without;
 use crate::sim::world::{Event, FOR_EVER, MS, SECOND};
 use crate::test_support::volume_bytes;
-use crate::wire::version::FIRST_PROTOCOL;
 use crate::{Error, Problem, Refusal};
 
 /// All runs pass with the rule, and one fails in this way without it.
@@ -303,24 +302,6 @@ fn a_refusal_names_its_cause() {
             (Some(leader), [vec![Refusal::Behind], vec![Refusal::LeaderBehind]])
         );
     });
-}
-
-#[test]
-#[ignore = "long"]
-fn the_protocol_stays_while_the_last_member_of_an_earlier_release_replaces_its_disk() {
-    for seed in 0..5 {
-        let mut counts = Counts::default();
-        let mut world = World::calm(seed, 1 << 10, &mut counts);
-        let protocol = |world: &mut World<'_>| world.process(0).view().membership.protocol();
-        world.machines[1].config.protocol = FIRST_PROTOCOL;
-        world.run_until(|world| world.settled_voters() == MACHINES).expect("a cluster");
-        world.end(1, End::LostDisk);
-        world.pass(20 * SECOND);
-        assert_eq!((world.settled_voters(), protocol(&mut world), world.counts.packs), (MACHINES, 1, 0));
-        world.upgrade(1);
-        world.pass(15 * SECOND);
-        assert!(protocol(&mut world) == 2 && world.counts.packs > 0);
-    }
 }
 
 #[test]

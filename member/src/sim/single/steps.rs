@@ -31,7 +31,6 @@ use crate::wal::scan::scan;
 use crate::wal::writer::Writer;
 use crate::wire::batch::{Batch, BatchId, LEADER_IS_BEHIND, unreadable_batch};
 use crate::wire::command::{Command, Kind};
-use crate::wire::health::CHECKS_TRANSFERS;
 use crate::wire::hello::Joiner;
 use crate::wire::membership::Membership;
 use crate::{Config, Failure, StateMachine as _};
@@ -185,10 +184,9 @@ fn writes_that_a_snapshot_has_beyond_its_index_are_not_applied_again() {
     assert_eq!(state.writes, [[0, 5, 0, 0], [0, 6, 0, 0], [0, 7, 0, 0]]);
 }
 
-/// A leader of 0.2 would hold up all writes for a transfer to a dead member.
 #[test]
-fn a_follower_forwards_a_transfer_only_to_a_leader_that_checks_it() {
-    for flags in [0, CHECKS_TRANSFERS] {
+fn a_follower_forwards_a_transfer_only_to_a_voter_that_the_leader_names_as_a_successor() {
+    for successors in [0, 0b111] {
         let mut member = Leader::asked_to_admit(&URLS);
         let r#type = Some(MessageType::MsgHeartbeat as i32);
         let term = Some(member.process.view().term + 1);
@@ -197,7 +195,7 @@ fn a_follower_forwards_a_transfer_only_to_a_leader_that_checks_it() {
             term,
             from: Some(2),
             to: Some(1),
-            reject_hint: Some(flags),
+            log_term: Some(successors),
             ..Message::default()
         };
         // The first one changes the leader, which resets what is known of it.
@@ -210,6 +208,6 @@ fn a_follower_forwards_a_transfer_only_to_a_leader_that_checks_it() {
         member.turn().expect("it follows");
         let outputs = &member.process.io.0.borrow().outputs;
         let is_request = |output: &Output| matches!(output, Output::Message(message, _) if message.get_msg_type() == MsgTransferLeader);
-        assert_eq!(outputs.iter().any(is_request), flags != 0);
+        assert_eq!(outputs.iter().any(is_request), successors != 0);
     }
 }

@@ -38,7 +38,7 @@ fn a_seed_repeats_its_run() {
 }
 
 /// Each rule with a seed that notices it. Scenarios in the other files notice the other rules.
-const RULES: [(Rule, u64); 53] = [
+const RULES: [(Rule, u64); 51] = [
     (Rule::LogBeginsWithSnapshot, 0),
     (Rule::InitialMembersAreCounted, 2),
     (Rule::AllAreNew, 10),
@@ -77,8 +77,6 @@ const RULES: [(Rule, u64); 53] = [
     (Rule::LostSnapshotIsReplaced, 400),
     (Rule::ClockIsChecked, 32),
     (Rule::TimeAdvances, 42),
-    (Rule::AllSpeakProtocol, 15),
-    (Rule::JoinerSpeaksProtocol, 538),
     (Rule::FencedWriteKeepsItsTerm, 44),
     (Rule::ReplicaIsNotPromoted, 0),
     (Rule::StopFinishesCalls, 41),

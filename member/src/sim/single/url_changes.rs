@@ -8,7 +8,6 @@ use super::scenarios::assert_needs;
 use super::{FAULTS_END, MACHINES, Machine, Process, World};
 use crate::group::membership::conf_change_requests::ConfChangeRequest;
 use crate::group::ports::Input;
-use crate::limits::PROTOCOL;
 use crate::rules::Rule;
 use crate::sim::Broken;
 use crate::sim::counts::Counts;
@@ -134,14 +133,10 @@ const SPARE: usize = MACHINES - 1;
 /// Runs a scenario with three voters, which are passed with the leader first.
 fn with_three(
     seed: u64,
-    protocols: [u32; 3],
     scenario: impl Fn(&mut World<'_>, [usize; 3]) -> Result<(), Broken>,
 ) -> Result<(), Broken> {
     let mut counts = Counts::default();
     let mut world = World::calm(seed, 1 << 10, &mut counts);
-    for (machine, protocol) in world.machines.iter_mut().zip(protocols) {
-        machine.config.protocol = protocol;
-    }
     for machine in &mut world.machines {
         machine.config.require_allow = false;
     }
@@ -157,7 +152,7 @@ fn with_three(
 
 fn always(scenario: impl Fn(&mut World<'_>, [usize; 3]) -> Result<(), Broken>) {
     for seed in 0..4 {
-        assert_eq!(with_three(seed, [PROTOCOL; 3], &scenario), Ok(()), "seed {seed}");
+        assert_eq!(with_three(seed, &scenario), Ok(()), "seed {seed}");
     }
 }
 
@@ -247,7 +242,7 @@ fn a_move_that_overtakes_an_arrival_does_not_stop_the_member() {
 #[test]
 fn a_member_that_cannot_be_dialled_at_its_new_url_is_not_counted_and_can_return() {
     assert_needs(Rule::NewUrlIsReached, "is counted", |seed| {
-        with_three(seed, [PROTOCOL; 3], |world, [leader, _, target]| {
+        with_three(seed, |world, [leader, _, target]| {
             let old = world.url(target);
             let new = world.fresh_url(target);
             assert_eq!(world.move_to(leader, target, &new)?, Ok(()));
@@ -294,19 +289,13 @@ fn an_empty_directory_at_the_new_url_replaces_the_member() {
 }
 
 #[test]
-fn a_move_is_refused_while_a_member_of_an_earlier_release_runs() {
-    assert_needs(Rule::AllCanFollowMove, "does not speak", |seed| {
-        with_three(seed, [PROTOCOL, PROTOCOL_OF_PACKS, PROTOCOL], |world, _| {
-            // The earlier release follows, and then leads.
-            for leader in [0, 1] {
-                let call = world.transfer(leader, leader);
-                world.answer_of(call)?.map_err(|error| error.to_string())?;
-                let answer = world.move_to(2, 0, "http://new:1")?;
-                world.run_for(SECOND)?;
-                assert_eq!(answer, Err(Refusal::Outdated(world.url(1)).into()));
-                world.assert_serves(2);
-            }
-            Ok(())
+fn a_move_to_https_is_refused_while_a_member_has_no_certificate() {
+    assert_needs(Rule::AllCanFollowMove, "is not refused", |seed| {
+        with_three(seed, |world, [_, follower, _]| {
+            let secure = world.url(follower).replace("http:", "https:");
+            let answer = world.move_to(follower, follower, &secure)?;
+            let is_refused = matches!(answer, Err(Error::Refused(Refusal::NoCertificate(_))));
+            check(is_refused, || format!("the move is not refused: {answer:?}"))
         })
     });
 }
@@ -315,7 +304,7 @@ fn a_move_is_refused_while_a_member_of_an_earlier_release_runs() {
 #[test]
 fn a_move_that_has_succeeded_survives_a_power_cut_of_all_members() {
     assert_needs(Rule::MoveIsDurable, "does not recover", |seed| {
-        with_three(seed, [PROTOCOL; 3], |world, [leader, follower, target]| {
+        with_three(seed, |world, [leader, follower, target]| {
             world.switch_off(target);
             let url = world.fresh_url(target);
             assert_eq!(world.move_to(leader, target, &url)?, Ok(()));
@@ -332,7 +321,7 @@ fn a_move_that_has_succeeded_survives_a_power_cut_of_all_members() {
 #[test]
 fn of_two_copies_of_a_directory_only_one_runs() {
     assert_needs(Rule::MemberRunsOnce, "runs twice", |seed| {
-        with_three(seed, [PROTOCOL; 3], |world, [leader, _, target]| {
+        with_three(seed, |world, [leader, _, target]| {
             let id = world.process(target).identity.id;
             let url = world.url(SPARE);
             assert_eq!(world.move_to(leader, target, &url)?, Ok(()));

@@ -27,6 +27,7 @@ use crate::shards::worker::admission::JobKind;
 use crate::shards::worker::state_tasks::{WorkQueue, open_state};
 use crate::shards::worker::traffic::{Resumed, ShardEvent};
 use crate::system::directory::{ByteMeter, Directory};
+use crate::system::release_guard::PeerReleases;
 use crate::system::room::application_bytes;
 use crate::system::snapshots::Sinks;
 use crate::{Failure, ReplicaKey, Sharded};
@@ -37,6 +38,7 @@ const HANGING_MAX: usize = 64;
 pub(super) struct Appliers<S: Sharded> {
     router: Arc<Router<S>>,
     transport: Transport,
+    releases: Arc<PeerReleases>,
     states: States<S>,
     keys: PublishedKeys,
     loggers: ShardLoggers,
@@ -81,6 +83,7 @@ impl<S: Sharded> Appliers<S> {
     pub(super) fn new(
         router: &Arc<Router<S>>,
         transport: Transport,
+        releases: Arc<PeerReleases>,
         states: States<S>,
         keys: PublishedKeys,
         cpus: usize,
@@ -90,6 +93,7 @@ impl<S: Sharded> Appliers<S> {
         Arc::new(Self {
             router: Arc::clone(router),
             transport,
+            releases,
             states,
             keys,
             loggers: ShardLoggers::new(router.config().logger.clone()),
@@ -187,8 +191,12 @@ impl<S: Sharded> Appliers<S> {
 
         let reserve = reserve(self.router.config().log_bytes, self.router.registry().volume_bytes());
         let no_room = move |text: &str| slog::warn!(logger, "{}: make room on the disk", text);
-        let mailbox =
-            Mailbox { router: Arc::clone(&self.router), shard, sinks: Sinks::new(&dir, reserve, no_room)? };
+        let mailbox = Mailbox {
+            router: Arc::clone(&self.router),
+            shard,
+            sinks: Sinks::new(&dir, reserve, no_room)?,
+            releases: Arc::clone(&self.releases),
+        };
         // Group 0 of the transport is the root group.
         let group = match self.transport.open_group(u64::from(shard) + 1, id.to_node(), Arc::new(mailbox)) {
             Ok(group) => group,

@@ -101,7 +101,8 @@ impl<S: Sharded> RunningShards<S> {
             thread: None,
         };
         let transport = root.transport().clone();
-        let appliers = Appliers::new(&runtime.router, transport, states, opening.keys(), cpus);
+        let releases = Arc::clone(root.releases());
+        let appliers = Appliers::new(&runtime.router, transport, releases, states, opening.keys(), cpus);
         let restored_bytes = appliers.restored_bytes();
         let end = Arc::clone(&running.end);
         let address = running.calls.sender().address();

@@ -21,6 +21,7 @@ use crate::shards::router::{Inboxes, Respond, Router, Signal};
 use crate::shards::worker::traffic::{ShardEvent, WorkerInput};
 use crate::system::host::wall_clock;
 use crate::system::load::Load;
+use crate::system::release_guard::PeerReleases;
 use crate::system::shared::ShardHooks;
 use crate::system::snapshots::{CheckedSink, Sinks};
 use crate::wire::ids::{MemberId, ReplicaId};
@@ -185,10 +186,14 @@ pub(super) struct Mailbox<S: Sharded> {
     pub(super) router: Arc<Router<S>>,
     pub(super) shard: u16,
     pub(super) sinks: Sinks,
+    pub(super) releases: Arc<PeerReleases>,
 }
 
 impl<S: Sharded> Raft for Mailbox<S> {
     fn process(&self, origin: Origin, messages: &mut Vec<Message>) {
+        if self.releases.is_outdated(origin.peer) {
+            return messages.clear();
+        }
         self.router.receive(self.shard, MemberId(origin.peer.0), messages);
     }
 
