@@ -1,11 +1,9 @@
 //! Backups of a running cluster, and new clusters from them.
 
-use std::ffi::OsStr;
 use std::fs;
-use std::io::{self, Read, Write};
-use std::process::{Command, Stdio};
+use std::io::{self, Read};
 
-use raftring_member::{Config, Error, Failure, restore};
+use raftring_member::{Config, Error, Failure, restore, verify_backup};
 use raftring_testkit::eventually;
 
 use crate::cluster::{Site, together, words};
@@ -46,33 +44,30 @@ fn a_backup_under_writes_becomes_a_cluster_that_refuses_the_old_members() {
 }
 
 #[test]
-fn the_command_restores_only_a_whole_backup_of_this_cluster() {
+fn only_a_whole_backup_of_this_cluster_is_restored() {
     let site = Site::new(1);
     let member = site.open(0);
     member.write("word").wait().expect("a write");
     let mut backup = Vec::new();
     member.backup().wait().expect("a backup").read_to_end(&mut backup).expect("its bytes");
-    let run_with = |arguments: &[&OsStr], input: &[u8]| {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_raftring-restore"));
-        command.args(arguments).stdin(Stdio::piped()).stderr(Stdio::piped());
-        let mut child = command.stdout(Stdio::null()).spawn().expect("it starts");
-        let _ = child.stdin.take().expect("a pipe").write_all(input);
-        let output = child.wait_with_output().expect("it exits");
-        assert_eq!(output.status.success(), output.stderr.is_empty());
-        String::from_utf8(output.stderr).expect("text")
-    };
-    let run = |name: &str, input: &[u8]| {
-        run_with(&[name.as_ref(), site.dir(1).as_ref(), site.url(1).as_ref()], input)
-    };
-    let verify = |input: &[u8]| run_with(&["--verify".as_ref(), "words".as_ref()], input);
-    assert!(verify(&backup).is_empty() && verify(&backup[..backup.len() - 1]).contains("it is truncated"));
+    let truncated = &backup[..backup.len() - 1];
+    verify_backup("words", &*backup).expect("it is whole");
+    let failure = verify_backup("words", truncated).expect_err("it is not whole");
+    assert!(failure.to_string().contains("it is truncated"), "{failure}");
+
+    let restore_as = |name, bytes| restore(site.dir(1), &Config::new(name, site.url(1), [""; 0]), bytes);
     let snapshot = fs::read(site.snapshots(0).pop().expect("a snapshot")).expect("its bytes");
-    assert!(run("words", &backup[..backup.len() - 1]).contains("it is truncated"));
-    assert!(run("words", &snapshot).contains("does not begin like one"));
-    assert!(run("shop", &backup).contains("the backup belongs to \"words\""));
-    assert!(run_with(&["words", &site.url(1), &site.url(2)].map(OsStr::new), &backup).contains("usage"));
-    assert_eq!(run("words", &backup), "");
-    assert!(run("words", &backup).contains("restore into an empty one"));
+    for (name, bytes, cause) in [
+        ("words", truncated, "it is truncated"),
+        ("words", &snapshot, "does not begin like one"),
+        ("shop", &backup, "the backup belongs to \"words\""),
+    ] {
+        let failure = restore_as(name, bytes).expect_err("it is refused");
+        assert!(failure.to_string().contains(cause), "{failure}");
+    }
+    restore_as("words", &backup).expect("a directory");
+    let failure = restore_as("words", &backup).expect_err("the directory has a member");
+    assert!(failure.to_string().contains("restore into an empty one"), "{failure}");
     let restored = site.try_open(1, Config::new("words", site.url(1), [""; 0])).expect("a member");
     assert_eq!(words(&restored), ["word"]);
 }

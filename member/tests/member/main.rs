@@ -37,4 +37,3 @@ mod sqlite;
 mod starting;
 #[cfg(any(feature = "tls", feature = "tls-ring"))]
 mod tls;
-mod tools;

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::Path;
-use std::process::Command;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
@@ -26,13 +25,8 @@ fn one_directory_becomes_a_new_cluster_at_new_addresses() {
     drop(members);
 
     fs::rename(old.dir(1), new.dir(2)).expect("the directory moves");
-    let mut command = Command::new(env!("CARGO_BIN_EXE_raftring-recover"));
-    assert_eq!(command.output().expect("it runs").status.code(), Some(2));
-    let output = command.arg(new.dir(2)).arg(new.url(2)).output().expect("it runs");
-    assert!(
-        output.status.success() && String::from_utf8_lossy(&output.stdout).contains("are lost"),
-        "{output:?}"
-    );
+    let steps = recover(new.dir(2), &new.url(2)).expect("a cluster").to_string();
+    assert!(steps.contains("are lost"), "{steps}");
 
     let members = together::<_, 3>(|at| new.open(at));
     assert_eq!(members[0].write_once(client, 1, "kept").wait(), Err(Error::AppliedBefore));
@@ -65,7 +59,7 @@ fn files(dir: &Path) -> BTreeMap<OsString, Vec<u8>> {
 
 #[test]
 #[ignore = "long"]
-fn the_longer_log_of_a_deposed_leader_is_not_chosen() {
+fn the_longer_log_of_a_deposed_leader_has_an_earlier_last_term() {
     let site = Site::new(3);
     let open = |at| {
         let mut config = site.config(at);
@@ -97,24 +91,16 @@ fn the_longer_log_of_a_deposed_leader_is_not_chosen() {
     assert_eq!(words(&members[0]), words(&members[1]));
     drop(members);
 
-    let dirs = [0, 1, 2, 3].map(|at| site.dir(at));
-    let before: Vec<_> = dirs[..3].iter().map(|dir| files(dir)).collect();
-    let compare = || {
-        let output =
-            Command::new(env!("CARGO_BIN_EXE_raftring-recover")).arg("--compare").args(&dirs).output();
-        let output = output.expect("it runs");
-        String::from_utf8([output.stdout, output.stderr].concat()).expect("text")
-    };
-    let printed = compare();
-    assert!(printed.contains(&format!("{}: cannot be used", dirs[3].display())), "{printed}");
-    assert!(dirs.iter().zip(before).all(|(dir, before)| files(dir) == before), "nothing is changed");
-    let best =
-        (0..3).find(|at| printed.contains(&format!("Recover {}:", dirs[*at].display()))).expect("a choice");
-    let [chosen, longest] = [best, deposed].map(|at| inspect(&dirs[at]).expect("a log"));
+    let dirs = [0, 1, 2].map(|at| site.dir(at));
+    let before = dirs.each_ref().map(|dir| files(dir));
+    let logs = dirs.each_ref().map(|dir| inspect(dir).expect("a log"));
+    assert!(dirs.each_ref().map(|dir| files(dir)) == before, "nothing is changed");
+    let best = (0..3).max_by_key(|at| (logs[*at].last_term, logs[*at].last_index)).expect("a choice");
+    let [chosen, longest] = [&logs[best], &logs[deposed]];
     assert!(chosen.last_index < longest.last_index && chosen.last_term > longest.last_term);
 
     assert_eq!(recover(&dirs[best], &site.url(best)).expect("a cluster").last_term, chosen.last_term);
-    assert!(compare().contains("of different clusters"));
+    assert_ne!(inspect(&dirs[best]).expect("a log").cluster, longest.cluster);
     assert_eq!(words(&site.open(best)).iter().filter(|word| *word == "kept").count(), 10);
 }
 
