@@ -21,3 +21,27 @@ impl Compression {
         Self::NAMES.into_iter().find(|(name, _)| name.eq_ignore_ascii_case(text)).map(|(_, it)| it)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::Compression;
+    use crate::Config;
+
+    #[test]
+    fn the_kinds_of_compression_keep_their_names() {
+        for (name, compression) in [
+            ("off", Compression::Off),
+            ("zones", Compression::BetweenZones),
+            ("all", Compression::All),
+            ("ALL", Compression::All),
+        ] {
+            assert_eq!(Compression::named(name), Some(compression), "{name:?}");
+        }
+    }
+
+    #[test]
+    fn compression_is_off_by_default() {
+        assert_eq!(Config::new("shop", "http://a:1", ["http://a:1"]).compression, Compression::Off);
+        assert_eq!(Compression::default(), Compression::Off);
+    }
+}

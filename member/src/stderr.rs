@@ -119,4 +119,21 @@ mod tests {
         assert_eq!(for_journal(Level::Warning, "slow"), "<4>slow\n");
         assert_eq!(for_journal(Level::Error, "panicked:\nleft"), "<3>panicked:\n<3>left\n");
     }
+
+    #[test]
+    fn the_levels_of_the_default_logger_keep_their_names() {
+        assert_eq!(LEVEL_VARIABLE, "RAFTRING_LOG");
+        for (name, level) in [
+            ("error", Verbosity::Error),
+            ("warn", Verbosity::Warn),
+            ("warning", Verbosity::Warn),
+            ("", Verbosity::Notice),
+            ("notice", Verbosity::Notice),
+            ("info", Verbosity::Info),
+            ("debug", Verbosity::Debug),
+            ("DEBUG", Verbosity::Debug),
+        ] {
+            assert_eq!(Verbosity::named(name), Some(level), "{name:?}");
+        }
+    }
 }

@@ -33,8 +33,6 @@ pub(crate) mod node;
 mod peers;
 pub(crate) mod ports;
 pub(crate) mod raft_state;
-#[cfg(test)]
-mod released_0_6;
 pub(crate) mod status;
 mod stop;
 pub(crate) mod storage;

@@ -32,16 +32,10 @@
 
 pub(crate) mod calls;
 pub(crate) mod control;
+#[cfg(test)]
+mod golden;
 pub(crate) mod health;
 pub(crate) mod registry;
-#[cfg(test)]
-mod released_0_4;
-#[cfg(test)]
-mod released_0_5;
-#[cfg(test)]
-mod released_0_6;
-#[cfg(test)]
-mod released_0_7;
 pub(crate) mod root_group;
 pub(crate) mod root_state;
 pub(crate) mod router;

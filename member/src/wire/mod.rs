@@ -4,6 +4,8 @@ pub(crate) mod batch;
 pub(crate) mod command;
 pub(crate) mod conf_change_result;
 pub(crate) mod entry;
+#[cfg(test)]
+pub(crate) mod golden;
 pub(crate) mod health;
 pub(crate) mod hello;
 pub(crate) mod history;
@@ -12,17 +14,5 @@ pub(crate) mod membership;
 pub(crate) mod pack;
 pub(crate) mod ping;
 pub(crate) mod relay;
-#[cfg(test)]
-mod released_0_3;
-#[cfg(test)]
-pub(crate) mod released_0_4;
-#[cfg(test)]
-mod released_0_5;
-#[cfg(test)]
-mod released_0_6;
-#[cfg(test)]
-mod released_0_7;
-#[cfg(test)]
-mod released_versions;
 pub(crate) mod report;
 pub(crate) mod version;

@@ -14,6 +14,7 @@ mod database;
 mod directories;
 mod disks;
 mod erased;
+mod error_kinds;
 mod leadership;
 mod local;
 #[cfg(feature = "tracing")]
@@ -28,9 +29,8 @@ mod outdated;
 mod processes;
 mod readiness;
 mod recovery;
-mod released_routes;
-mod released_values;
 mod restores;
+mod routes;
 mod shards;
 mod snapshots;
 mod sqlite;

@@ -12,7 +12,7 @@ use raftring_member::{Failure, Member};
 use raftring_testkit::{PATIENCE, eventually};
 
 use crate::cluster::{Log, Site, Words, together, words};
-use crate::released_routes::Operator;
+use crate::routes::Operator;
 
 /// The member whose place the outdated one takes.
 const OUTDATED: usize = 2;

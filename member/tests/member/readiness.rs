@@ -9,7 +9,7 @@ use raftring_member::{Config, Entry, Layout, LocalCluster, Sharded, StateMachine
 use raftring_testkit::{PATIENCE, eventually, wait_for};
 
 use crate::erased::ErasedShard;
-use crate::released_routes::Operator;
+use crate::routes::Operator;
 
 /// A state whose `apply` waits while a test holds its gate.
 struct Gated(Arc<RwLock<()>>);

@@ -196,3 +196,24 @@ fn each_whole_backup_is_recorded_and_so_is_a_failure_that_returns_after_one() {
     }
     assert_eq!(cluster.texts(), ["a failed", "a saved", "a saved", "a failed"]);
 }
+
+/// With other subjects, a leader would end the stored conditions and begin them again: each member would leave and join.
+#[test]
+fn the_conditions_of_a_member_keep_their_subjects() {
+    const URL: &str = "http://a:1";
+    let mut view = View { leader: 29, readiness: Readiness::CaughtUp, ..View::default() };
+    let member = MemberInfo { url: URL.to_owned(), ..MemberInfo::default() };
+    Arc::make_mut(&mut view.membership).members.insert(29, member);
+    let mut observer = Observer::new(29, URL, Duration::from_secs(1));
+    let mut review_at = |seconds| {
+        let now = Now { wall: 0, elapsed: Duration::from_secs(seconds) };
+        observer.review(&view, |_| Duration::MAX, &History::default(), now)
+    };
+    review_at(0);
+    let ends = review_at(60).into_iter().filter_map(|change| change.opens).map(|condition| condition.end);
+    // These are the CRC-32 (IEEE) of "member 29" and of "silence 29".
+    assert_eq!(
+        Vec::from_iter(ends.map(|end| (end.kind().name(), end.subject))),
+        [("member_left", 0x66af_5545), ("member_returned", 0x3a52_49bb)]
+    );
+}

@@ -399,3 +399,38 @@ impl fmt::Display for Problem {
         self.diagnose().fmt(f)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::Problem;
+
+    /// The severity in `GET /status` decides the exit code of `raftring-ctl status`.
+    #[test]
+    fn each_problem_keeps_its_severity() {
+        let text = || "a".to_owned();
+        for (problem, severity) in [
+            (Problem::BrokenLink(text(), text()), "unhealthy"),
+            (Problem::SlowMember(text()), "unhealthy"),
+            (Problem::LaggingMember(text()), "unhealthy"),
+            (Problem::HungDisk(text()), "unhealthy"),
+            (Problem::HungStateMachine(text()), "unhealthy"),
+            (Problem::FullDisk(text()), "unhealthy"),
+            (Problem::StalledMove(7, text()), "unhealthy"),
+            (Problem::FailedReplica { shard: 7, url: text(), cause: text() }, "unhealthy"),
+            (Problem::FailedShard { shard: 7, cause: text() }, "unhealthy"),
+            (Problem::FailedMove { shard: 7, url: text(), cause: text() }, "unhealthy"),
+            (Problem::DifferentReplica { shard: Some(7), url: text(), index: 7 }, "unhealthy"),
+            (Problem::NoReplicaToCopy { shard: Some(7) }, "unhealthy"),
+            (Problem::FillingDisk(text()), "risk"),
+            (Problem::WrongClock(text()), "risk"),
+            (Problem::MissingZone(text()), "risk"),
+            (Problem::SimilarZones(text(), text()), "risk"),
+            (Problem::ZoneHoldsShards(text()), "risk"),
+            (Problem::ZoneHoldsRootGroup(text()), "risk"),
+        ] {
+            assert_eq!(json!(problem.severity()), severity, "{problem:?}");
+        }
+    }
+}

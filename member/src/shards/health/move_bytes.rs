@@ -46,3 +46,46 @@ pub(crate) fn unsent_bytes(table: &Table, reports: &MemberReports, moves_left: u
     let waiting = mean.saturating_mul(moves_left.saturating_sub(under_way.len()) as u64);
     under_way.iter().map(|state| state.unsent_bytes).fold(waiting, u64::saturating_add)
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::time::Duration;
+
+    use super::of_shard;
+    use crate::Config;
+    use crate::shards::health::member_reports::MemberReports;
+    use crate::shards::table::stored::{Joining, Placed, Row};
+    use crate::wire::ids::MemberId;
+    use crate::wire::report::{LeaderReport, MemberReport, Stage, StageProgress};
+
+    /// The JSON of `GET /status?detail` and of `raftring-ctl shards` has these names.
+    #[test]
+    fn the_names_of_the_stages_of_a_replica_move() {
+        let config = Config { shards: 1, ..Config::new("shop", "http://a:1", ["http://a:1"]) };
+        let name_of = |row: &Row, stage: Option<Stage>| {
+            let progress = stage.map(|stage| StageProgress { stage: stage.into(), ..Default::default() });
+            let report = MemberReport {
+                led: vec![LeaderReport::default()],
+                stages: Vec::from_iter(progress),
+                ..Default::default()
+            };
+            let last = [(MemberId(0x1d), (Duration::ZERO, Arc::new(report)))].into();
+            let reports = MemberReports::new(&config, &last, Duration::ZERO);
+            of_shard(0, &row.clone().into(), &reports).expect("a replica move").stage
+        };
+        let replicas = vec![Placed { id: 1, home: 0x1d }];
+        let joining =
+            Row { replicas: replicas.clone(), joining: Some(Joining::default()), ..Default::default() };
+        for (stage, name) in [
+            (None, "waiting"),
+            (Some(Stage::Saving), "saving"),
+            (Some(Stage::Receiving), "sending"),
+            (Some(Stage::Restoring), "restoring"),
+            (Some(Stage::CatchingUp), "catching up"),
+        ] {
+            assert_eq!(name_of(&joining, stage), name);
+        }
+        assert_eq!(name_of(&Row { retired: replicas, ..Default::default() }, None), "removing");
+    }
+}

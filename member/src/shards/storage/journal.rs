@@ -111,11 +111,11 @@ pub(crate) struct Replicas {
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 pub(crate) struct AdoptedKey {
     #[prost(uint32, tag = "1")]
-    pub(super) shard: u32,
+    pub(in crate::shards) shard: u32,
     #[prost(uint64, tag = "2")]
-    pub(super) replica: u64,
+    pub(in crate::shards) replica: u64,
     #[prost(fixed64, tag = "3")]
-    pub(super) key: u64,
+    pub(in crate::shards) key: u64,
 }
 
 impl AdoptedKey {

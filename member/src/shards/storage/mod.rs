@@ -25,10 +25,6 @@ pub(crate) mod logs;
 pub(crate) mod names;
 pub(crate) mod own_log;
 pub(crate) mod part;
-#[cfg(test)]
-mod released_0_6;
-#[cfg(test)]
-mod released_0_7;
 pub(crate) mod replica_keys;
 pub(crate) mod restore;
 pub(crate) mod set_aside;

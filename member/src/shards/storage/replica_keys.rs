@@ -44,7 +44,7 @@ impl PublishedKeys {
     }
 
     /// The manifest with these replicas must be durable.
-    pub(super) fn publish(&self, Replicas { member, adopted, deleted, .. }: Replicas) {
+    pub(in crate::shards) fn publish(&self, Replicas { member, adopted, deleted, .. }: Replicas) {
         *lock(&self.0) = Arc::new(ReplicaKeys { member: MemberId(member), adopted, deleted });
     }
 }

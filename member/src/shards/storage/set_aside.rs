@@ -85,7 +85,7 @@ pub(super) fn is_incomplete(data: &impl Dir, shard: u16, replica: ReplicaId) -> 
 }
 
 /// The final name of a marked directory whose present name is `name`.
-pub(super) fn kept_name(replica: &impl Dir, name: &str) -> io::Result<Option<String>> {
+pub(in crate::shards) fn kept_name(replica: &impl Dir, name: &str) -> io::Result<Option<String>> {
     Ok(if replica.has(SET_ASIDE_MARKER)? {
         Some(format!("{PREFIX}{name}"))
     } else {

@@ -3,17 +3,17 @@
 mod calls;
 mod directories;
 mod kept;
+mod keys;
 mod leadership;
 mod machines;
 mod membership;
+mod orders;
 mod processes;
-mod released_0_4;
-mod released_0_5;
-mod released_0_6;
-mod released_0_7;
 mod restores;
+mod routes;
 mod shared_database;
 mod spread;
+mod status_json;
 
 use std::io::{self, BufRead, Write};
 use std::time::Duration;

@@ -1,9 +1,9 @@
-//! The defaults, the kinds of errors, the exit codes and the JSON of cures, on which programs, alerts and supervisors rely.
+//! The kinds of errors, the exit codes and the JSON of cures, on which programs, alerts and supervisors rely.
 
 use std::io;
 use std::sync::Arc;
 
-use raftring_member::{Compression, Config, Cure, Error, Failure, MoveObstacle, Problem, Refusal};
+use raftring_member::{Cure, Error, Failure, MoveObstacle, Problem, Refusal};
 
 fn text() -> String {
     "a".to_owned()
@@ -72,6 +72,13 @@ fn the_kinds_of_refusals_and_which_are_transient() {
         (Refusal::NoMajorityToCopy(7), "no_majority_to_copy", false),
         (Refusal::LeaderDiffers, "leader_differs", false),
         (Refusal::MostReplicasFailed(text()), "most_replicas_failed", false),
+        (
+            Refusal::NeedsFailedReplicas { shard: 7, urls: vec![text()], cause: text() },
+            "needs_failed_replicas",
+            false,
+        ),
+        (Refusal::ReplicaIsDown(text()), "replica_is_down", false),
+        (Refusal::ReplicaIsBehind(text()), "replica_is_behind", false),
     ] {
         assert_eq!((refusal.kind(), refusal.is_transient()), (kind, is_transient));
     }
@@ -104,6 +111,7 @@ fn the_kinds_and_the_exit_codes_of_failures() {
         (Failure::Elsewhere(text()), "elsewhere", 1),
         (Failure::Layout(text()), "layout", 78),
         (Failure::AppVersion { needed: 2, supported: 1 }, "app_version", 78),
+        (Failure::Outdated(text()), "outdated", 1),
     ] {
         assert_eq!((failure.kind(), failure.exit_code()), (kind, exit_code));
     }
@@ -145,6 +153,9 @@ fn the_kinds_of_problems() {
         (Problem::FailedShard { shard: 7, cause: text() }, "failed_shard"),
         (Problem::FailedMove { shard: 7, url: text(), cause: text() }, "failed_move"),
         (Problem::DifferentReplica { shard: Some(7), url: text(), index: 7 }, "different_replica"),
+        (Problem::NoReplicaToCopy { shard: Some(7) }, "no_replica_to_copy"),
+        (Problem::NoReplicaToCopy { shard: None }, "no_replica_to_copy"),
+        (Problem::LaggingMember(text()), "lagging_member"),
     ] {
         assert_eq!(problem.kind(), kind);
     }
@@ -155,7 +166,7 @@ fn the_kinds_of_problems() {
 fn the_json_of_cures() {
     use serde_json::json;
 
-    for (cure, released) in [
+    for (cure, expected) in [
         (Cure::Retry, json!({"action": "retry"})),
         (Cure::TryAnotherMember, json!({"action": "try_another_member"})),
         (Cure::TryReplica, json!({"action": "try_replica"})),
@@ -209,34 +220,6 @@ fn the_json_of_cures() {
         (Cure::RecoverCluster, json!({"action": "recover_cluster"})),
         (Cure::RecoverFromThisMember, json!({"action": "recover_from_this_member"})),
         (Cure::RestoreBackup, json!({"action": "restore_backup"})),
-    ] {
-        assert_eq!(serde_json::from_value::<Cure>(released).expect("a cure"), cure);
-    }
-}
-
-#[test]
-fn the_kinds_of_the_later_refusals_and_problems() {
-    for (refusal, kind) in [
-        (
-            Refusal::NeedsFailedReplicas { shard: 7, urls: vec![text()], cause: text() },
-            "needs_failed_replicas",
-        ),
-        (Refusal::ReplicaIsDown(text()), "replica_is_down"),
-        (Refusal::ReplicaIsBehind(text()), "replica_is_behind"),
-    ] {
-        assert_eq!(refusal.kind(), kind);
-        assert!(!refusal.is_transient(), "{kind}");
-    }
-    assert_eq!(Problem::NoReplicaToCopy { shard: Some(7) }.kind(), "no_replica_to_copy");
-    assert_eq!(Problem::NoReplicaToCopy { shard: None }.kind(), "no_replica_to_copy");
-    assert_eq!(Problem::LaggingMember(text()).kind(), "lagging_member");
-}
-
-#[test]
-fn the_json_of_the_later_cures() {
-    use serde_json::json;
-
-    for (cure, released) in [
         (Cure::ChooseSource { shard: 7 }, json!({"action": "choose_source", "shard": 7})),
         (
             Cure::RecoverWithout { shard: 7, urls: vec!["a".to_owned()] },
@@ -244,22 +227,16 @@ fn the_json_of_the_later_cures() {
         ),
         (Cure::ChooseDirectory, json!({"action": "choose_directory"})),
     ] {
-        assert_eq!(json!(cure), released);
-        assert_eq!(serde_json::from_value::<Cure>(released).expect("a cure"), cure);
+        assert_eq!(json!(cure), expected);
+        assert_eq!(serde_json::from_value::<Cure>(expected).expect("a cure"), cure);
     }
 }
 
 #[cfg(feature = "serde")]
 #[test]
-fn the_json_of_the_later_problems() {
+fn the_json_of_problems() {
     use serde_json::json;
 
     assert_eq!(json!(Problem::NoReplicaToCopy { shard: Some(7) }), json!({"NoReplicaToCopy": {"shard": 7}}));
     assert_eq!(json!(Problem::LaggingMember("a".to_owned())), json!({"LaggingMember": "a"}));
-}
-
-#[test]
-fn compression_is_off_by_default() {
-    assert_eq!(Config::new("shop", "http://a:1", ["http://a:1"]).compression, Compression::Off);
-    assert_eq!(Compression::default(), Compression::Off);
 }

@@ -1,4 +1,4 @@
-//! The routes for operators, as earlier releases of `raftring-ctl` and scripts use them.
+//! The routes for operators, as `raftring-ctl` of other releases and scripts use them.
 
 use raftring_member::raftring::{Cores, CoresConfig, GetOptions, get, post};
 use raftring_member::{Config, Member, verify_backup};
