@@ -4,7 +4,7 @@
 use std::io;
 use std::sync::Arc;
 
-use super::library::{Error, Failure, MoveObstacle, Problem, Refusal};
+use super::library::{Error, Failure, MoveObstacle, Place, Problem, Refusal};
 
 /// The text in every variant that has one.
 pub(crate) const URL: &str = "http://a:1";
@@ -89,7 +89,7 @@ pub(crate) fn refusals() -> Vec<Refusal> {
 pub(crate) fn failures() -> Vec<Failure> {
     vec![
         Failure::Config { setting: "url", advice: text() },
-        Failure::OtherCluster { own: text(), other: text(), place: text() },
+        Failure::OtherCluster { own: text(), other: text(), place: Place::Member(text()) },
         Failure::OtherUrl(text()),
         Failure::Locked,
         Failure::NoData,

@@ -1,6 +1,6 @@
 //! The exit status with which a program tells its supervisor whether to restart it.
 
-use crate::Failure;
+use crate::{Failure, Place};
 
 /// `EX_CONFIG` of `sysexits.h`.
 const NEEDS_OPERATOR: u8 = 78;
@@ -32,7 +32,7 @@ impl Failure {
         match self {
             Self::Removed => 0,
             // The wrong name may be that of the listed member, or an outdated DNS record may lead to another cluster.
-            Self::OtherCluster { place, .. } if place.contains("://") => MAY_PASS,
+            Self::OtherCluster { place: Place::Member(_), .. } => MAY_PASS,
             Self::AppVersion { .. }
             | Self::Backup(_)
             | Self::Config { .. }
@@ -88,12 +88,9 @@ mod tests {
 
     #[test]
     fn a_wrong_name_at_another_member_does_not_keep_this_member_stopped() {
-        let found_at = |place: &str| Failure::OtherCluster {
-            own: "shop".to_owned(),
-            other: "shpo".to_owned(),
-            place: place.to_owned(),
-        };
-        assert_eq!(found_at(URL).exit_code(), MAY_PASS);
-        assert_eq!(found_at("its data directory").exit_code(), NEEDS_OPERATOR);
+        let found_at =
+            |place| Failure::OtherCluster { own: "shop".to_owned(), other: "shpo".to_owned(), place };
+        assert_eq!(found_at(Place::Member(URL.to_owned())).exit_code(), MAY_PASS);
+        assert_eq!(found_at(Place::DataDirectory).exit_code(), NEEDS_OPERATOR);
     }
 }

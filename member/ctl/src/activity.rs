@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::thread;
 use std::time::Duration;
 
-use raftring_member::status_report::{Detail, MoveDetail, Placement, ReplicaWork, Report};
+use raftring_member::ctl::{Detail, MoveDetail, Placement, ReplicaWork};
 use serde::Serialize;
 
 use crate::client::Client;

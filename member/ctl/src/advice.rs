@@ -1,7 +1,7 @@
 //! Words the cures of refusals and obstacles with the commands that the cluster has.
 
 use raftring_member::Cure;
-use raftring_member::status_report::{ClusterKind, Finding};
+use raftring_member::ctl::{ClusterKind, Finding};
 use serde::Deserialize;
 use serde_json::Value;
 

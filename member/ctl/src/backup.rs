@@ -7,8 +7,8 @@ use std::sync::Mutex;
 use std::{mem, thread};
 
 use indicatif::{HumanBytes, ProgressBar, ProgressFinish, ProgressStyle};
-use raftring_member::status_report::Report;
-use raftring_member::{Failure, Refusal, inspect_backup_shards, verify_backup};
+use raftring_member::ctl::{Report, inspect_backup_shards};
+use raftring_member::{Failure, Refusal, verify_backup};
 use serde_json::{Value, json};
 use tempfile::NamedTempFile;
 

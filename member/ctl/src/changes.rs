@@ -1,6 +1,6 @@
 //! The commands that change the members or their leader, apart from the [removal](crate::removal).
 
-use raftring_member::status_report::ClusterKind;
+use raftring_member::ctl::ClusterKind;
 use serde_json::{Value, json};
 
 use crate::client::Client;

@@ -7,8 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use raftring_member::status_report::Report;
-use raftring_member::tally::{Ruling, Sample, doubted_sources, tally};
+use raftring_member::ctl::{Report, Ruling, Sample, doubted_sources, tally};
 use serde::Serialize;
 use serde_json::{Value, json};
 

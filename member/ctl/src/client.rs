@@ -6,10 +6,11 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use raftring_member::ctl::read_token;
 use raftring_member::raftring::{
     Cores, CoresConfig, GetError, GetOptions, GetReply, PlaintextError, Tls, TlsError, get, post,
 };
-use raftring_member::{Failure, MEMBERS_MAX, read_token};
+use raftring_member::{Failure, MEMBERS_MAX};
 
 use crate::cli::Connection;
 use crate::exit::{Exit, Problem};

@@ -9,7 +9,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use indicatif::ProgressBar;
-use raftring_member::add_cluster_id;
+use raftring_member::ctl::add_cluster_id;
 
 use crate::client::RETRY_PAUSE;
 use crate::exit::{Exit, Problem};

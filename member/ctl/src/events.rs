@@ -4,7 +4,7 @@ use std::io::{self, Write as _};
 use std::thread;
 use std::time::{Duration, UNIX_EPOCH};
 
-use raftring_member::status_report::ToldEvent;
+use raftring_member::ctl::ToldEvent;
 use serde_json::json;
 
 use crate::client::Client;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use raftring_member::status_report::Finding;
+use raftring_member::ctl::Finding;
 
 use crate::advice;
 use crate::survey::Survey;

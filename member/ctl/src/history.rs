@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use raftring_member::status_report::{Events, Report, ToldEvent};
+use raftring_member::ctl::{Events, Report, ToldEvent};
 
 use crate::client::Client;
 use crate::exit::{Exit, Problem};

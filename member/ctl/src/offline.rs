@@ -5,9 +5,10 @@ use std::fs::File;
 use std::io::{self, BufReader, IsTerminal as _, Read};
 use std::path::{Path, PathBuf};
 
+use raftring_member::ctl::{find_backup_part, inspect_backup_shards};
 use raftring_member::{
-    Config, Failure, FilledShard, Inspected, InspectedBackup, count_shards, fill_backup, find_backup_part,
-    inspect, inspect_backup, inspect_backup_shards, restore_part, split_backup,
+    Config, Failure, FilledShard, Inspected, InspectedBackup, count_shards, fill_backup, inspect,
+    inspect_backup, restore_part, split_backup,
 };
 use serde_json::{Value, json};
 

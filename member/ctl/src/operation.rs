@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 use std::{env, thread};
 
+use raftring_member::ctl::{ClusterKind, Report};
 use raftring_member::raftring::{GetOptions, GetReply};
-use raftring_member::status_report::{ClusterKind, Report};
 use serde::Deserialize;
 use serde_json::Value;
 

@@ -6,7 +6,7 @@ use std::io::{self, IsTerminal as _, Write as _};
 use std::time::{Duration, SystemTime};
 
 use jiff::Timestamp;
-pub(crate) use raftring_member::escape;
+pub(crate) use raftring_member::ctl::escape;
 use serde_json::Value;
 
 use crate::exit::{Exit, Problem};

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use indicatif::{HumanBytes, HumanDuration};
-use raftring_member::status_report::Spread;
+use raftring_member::ctl::Spread;
 
 /// No time is estimated before the moves have been watched for this long.
 const WATCH_TIME_MIN: Duration = Duration::from_secs(3);

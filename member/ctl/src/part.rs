@@ -5,7 +5,8 @@ use std::fmt;
 use std::io::Read;
 use std::str::FromStr;
 
-use raftring_member::{Failure, InspectedBackup, MEMBERS_MAX, inspect_backup_part};
+use raftring_member::ctl::inspect_backup_part;
+use raftring_member::{Failure, InspectedBackup, MEMBERS_MAX};
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Part {

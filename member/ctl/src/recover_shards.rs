@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use raftring_member::status_report::{Report, Shards};
+use raftring_member::ctl::Shards;
 use serde_json::{Value, json};
 
 use crate::changes::check_access;
@@ -249,6 +249,8 @@ pub(crate) fn read_shards(lists: &[String], count: u16) -> Result<Vec<u16>, Prob
 
 #[cfg(test)]
 mod tests {
+    use raftring_member::ctl::Report;
+
     use super::*;
 
     /// The members at the ports 1 and 2 respond, and list these shards as leaderless. The member at port 3 does not respond.

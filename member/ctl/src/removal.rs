@@ -1,6 +1,6 @@
 //! The command `remove`.
 
-use raftring_member::status_report::{ClusterKind, Report};
+use raftring_member::ctl::{ClusterKind, Report};
 use serde_json::json;
 
 use crate::changes::{check_access, send, survey_for};

@@ -3,9 +3,9 @@
 use std::thread;
 use std::time::Instant;
 
+use raftring_member::MEMBERS_MAX;
+use raftring_member::ctl::{Report, normalize_url};
 use raftring_member::raftring::GetReply;
-use raftring_member::status_report::Report;
-use raftring_member::{MEMBERS_MAX, normalize_url};
 
 use crate::client::{Client, NEEDS_CERTIFICATE, RETRY_PAUSE, is_overloaded};
 use crate::exit::{Exit, Problem};

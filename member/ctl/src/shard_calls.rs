@@ -7,7 +7,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
-use raftring_member::status_report::Report;
+use raftring_member::ctl::Report;
 use serde_json::{Value, json};
 
 use crate::client::{Client, RETRY_PAUSE};

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use indicatif::HumanBytes;
 use jiff::Timestamp;
-use raftring_member::status_report::{ClusterKind, Shards, Spread};
-pub(crate) use raftring_member::status_report::{counted, short_list};
+use raftring_member::ctl::{ClusterKind, Shards, Spread};
+pub(crate) use raftring_member::ctl::{counted, short_list};
 use serde_json::{Value, json};
 
 use crate::advice;

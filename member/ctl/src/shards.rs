@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 
 use indicatif::HumanBytes;
-use raftring_member::status_report::MoveDetail;
+use raftring_member::ctl::MoveDetail;
 use serde_json::json;
 
 use crate::activity::{Activity, MemberActivity, Rates, ShardActivity};

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Mutex;
 
-use raftring_member::status_report::{Report, Shards};
+use raftring_member::ctl::{Report, Shards};
 use serde_json::json;
 
 use crate::client::Client;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use jiff::SignedDuration;
-use raftring_member::status_report::ClusterKind;
+use raftring_member::ctl::ClusterKind;
 use serde_json::json;
 
 use crate::changes::send;

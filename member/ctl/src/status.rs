@@ -4,7 +4,7 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use indicatif::HumanBytes;
 use raftring_member::Cure;
-use raftring_member::status_report::{ClusterKind, Report};
+use raftring_member::ctl::{ClusterKind, Report};
 use serde::Serialize;
 use serde_json::json;
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::mpsc;
 use std::thread::{self, ScopedJoinHandle};
 
-use raftring_member::status_report::Report;
+use raftring_member::ctl::Report;
 use raftring_member::{MEMBERS_MAX, Refusal};
 
 use crate::client::Client;

@@ -1,6 +1,6 @@
 //! URLs as people type them: with or without a scheme, or only a port of this machine.
 
-use raftring_member::normalize_url;
+use raftring_member::ctl::normalize_url;
 
 use crate::exit::{Exit, Problem};
 

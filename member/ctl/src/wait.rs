@@ -198,7 +198,7 @@ pub(crate) fn can_lose_voter(survey: &Survey) -> Result<(), String> {
 
 #[cfg(test)]
 mod tests {
-    use raftring_member::status_report::Report;
+    use raftring_member::ctl::Report;
 
     use super::*;
 

@@ -5,7 +5,7 @@ use std::io::{self, Read};
 
 use crate::snapshot::backup::{read_label, read_parts};
 
-/// Returns the `place` and the number of `members` for which [`inspect_backup_part`](crate::inspect_backup_part) needs exactly
+/// Returns the `place` and the number of `members` for which [`inspect_backup_part`](crate::ctl::inspect_backup_part) needs exactly
 /// the shards in `backup`. A tool can call it after [`Failure::Backup`](crate::Failure::Backup), to tell a part from
 /// a damaged backup.
 ///

@@ -20,7 +20,7 @@ use crate::rules::Rule;
 use crate::wire::hello::{Hello, Hellos, read_announcement};
 use crate::wire::membership::Membership;
 use crate::wire::version::check_app_version;
-use crate::{Config, Failure, url};
+use crate::{Config, Failure, Place, url};
 
 /// How long a member listens for members outside its list before it bootstraps a cluster. Those members dial at
 /// least once a second.
@@ -179,7 +179,7 @@ fn decide_by_list(config: &Config, answers: &Hellos) -> Result<Decision, Failure
             return Err(Failure::OtherCluster {
                 own: config.name.clone(),
                 other: hello.name.clone(),
-                place: asked.clone(),
+                place: Place::Member(asked.clone()),
             });
         }
         check_app_version(hello.app_version, config.app_version)?;

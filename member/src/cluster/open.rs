@@ -23,7 +23,7 @@ use crate::wire::command::{Command, Kind};
 use crate::wire::hello::Identity;
 use crate::wire::membership::Membership;
 use crate::wire::version::check_app_version;
-use crate::{Config, Failure, StateMachine};
+use crate::{Config, Failure, Place, StateMachine};
 
 /// The index and the term of the snapshot with which a cluster begins.
 pub(crate) const FIRST: u64 = 1;
@@ -68,7 +68,7 @@ pub(crate) fn read_log(
             return Err(Failure::OtherCluster {
                 own: config.name.clone(),
                 other: name.clone(),
-                place: "its data directory".to_owned(),
+                place: Place::DataDirectory,
             });
         }
         config.check_shards("the data directory", *shards, *replicas)?;

@@ -14,7 +14,7 @@
 //! | [`status`] | says what other threads and the application see |
 //! | [`history`] | keeps the events for operators |
 //! | [`stop`] | stops the node gracefully |
-//! | [`raft_state`], [`peers`] | have the state that all parts read |
+//! | [`raft_state`], [`contacts`] | have the state that all parts read |
 //! | [`ports`], [`time`] | define the node's inputs and outputs |
 //! | [`validate`] | checks a message before raft-rs gets it |
 //! | [`expectation`] | lets an executor skip turns that would have no effect |
@@ -23,6 +23,7 @@
 
 pub(crate) mod blocking_executor;
 pub(crate) mod calls;
+mod contacts;
 pub(crate) mod delay;
 pub(crate) mod expectation;
 pub(crate) mod health;
@@ -30,7 +31,6 @@ pub(crate) mod history;
 mod leadership;
 pub(crate) mod membership;
 pub(crate) mod node;
-mod peers;
 pub(crate) mod ports;
 pub(crate) mod raft_state;
 pub(crate) mod status;

@@ -362,7 +362,7 @@ impl<S: StateMachine> Node<S> {
         self.clock.tick(self.state.tick);
         self.full_ticks = if tracker::is_shard_full(&self.state) { self.full_ticks + 1 } else { 0 };
         self.time_out_calls();
-        self.state.peers.tick();
+        self.state.contacts.tick();
         self.snapshots.tick(&mut self.state, &mut *self.executor);
         self.tick_health();
         self.state_watch.tick(&self.state, self.snapshots.is_restoring());
@@ -421,7 +421,7 @@ impl<S: StateMachine> Node<S> {
         self.trickle.tick(self.state.tick, silence);
         if self.state.is_leader() {
             let meter = lock(self.health_tracker.meter());
-            self.state.peers.note_distances(|id| meter.distance_of(self.state.membership.home_of(id)));
+            self.state.contacts.note_distances(|id| meter.distance_of(self.state.membership.home_of(id)));
         }
         if let Some(disk) = self.executor.own_disk()
             && self.health_tracker.tick_disk(&self.state, disk.usage().written)
@@ -474,8 +474,8 @@ impl<S: StateMachine> Node<S> {
 
     /// A peer has refused a connection, so its process has probably exited.
     fn note_refused(&mut self, id: u64) {
-        let has_reported = self.state.peers.has_reported(id);
-        self.state.peers.note_refused(id);
+        let has_reported = self.state.contacts.has_reported(id);
+        self.state.contacts.note_refused(id);
         let preferred = Vec::from_iter(election_order::preferred(&self.state));
         let has_forgotten = self.failover.forget_leader_preferring(&mut self.state.raft, id, &preferred);
         if let Some(pre_vote) = self.last_pre_vote.take_if(|_| has_forgotten) {

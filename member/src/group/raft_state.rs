@@ -8,7 +8,7 @@ use raft::{RawNode, StateRole};
 use raftring::Plaintext;
 use raftring::raftpb::ConfChangeType;
 
-use super::peers::Peers;
+use super::contacts::Contacts;
 use super::time::Now;
 use super::warnings::{Warning, Warnings};
 use crate::apply::progress::{Position, Progress};
@@ -68,9 +68,9 @@ pub(crate) struct RaftState {
     pub(super) raft: RawNode<Log>,
     /// The last entry in the applier's queue. It never decreases, and lies between `progress` and raft's commit index.
     pub(super) applied: Position,
-    /// The members after that entry. `peers` has the same ids. Each view shares this value.
+    /// The members after that entry. `contacts` has the same ids. Each view shares this value.
     pub(super) membership: Arc<Membership>,
-    pub(super) peers: Peers,
+    pub(super) contacts: Contacts,
     pub(super) progress: Arc<Progress>,
     pub(super) limits: ResourceLimits,
     warnings: Warnings,
@@ -118,7 +118,7 @@ impl RaftState {
         Ok(Self {
             raft: raft.map_err(|error| Failure::Damaged(format!("raft refuses the log ({error})")))?,
             applied,
-            peers: Peers::new(id, &membership),
+            contacts: Contacts::new(id, &membership),
             membership: Arc::new(membership),
             progress,
             limits: ResourceLimits::whole(config.log_bytes, volume_bytes),
@@ -197,7 +197,7 @@ impl RaftState {
 
     /// At a follower, true if the last heartbeat had this flag.
     pub(super) fn leader_says(&self, flag: u64) -> bool {
-        self.peers.contact(self.raft.raft.leader_id).leader_flags & flag != 0
+        self.contacts.contact(self.raft.raft.leader_id).leader_flags & flag != 0
     }
 
     /// At the leader, the last entry that a member is known to have.
@@ -207,7 +207,7 @@ impl RaftState {
 
     /// At the leader, true if the state machine of another member has applied this entry, and has room for more.
     pub(super) fn has_applied(&self, id: u64, index: u64) -> bool {
-        self.peers.contact(id).health.is_some_and(|health| health.applied >= index && !health.is_behind)
+        self.contacts.contact(id).health.is_some_and(|health| health.applied >= index && !health.is_behind)
     }
 
     /// True if a member with this health runs, is not about to stop or to be removed, and would survive its next write.
@@ -215,7 +215,7 @@ impl RaftState {
         let is_ending =
             health.is_disk_broken || health.is_stopping && Rule::StoppingVoterIsNotCounted.holds();
         let is_kept = self.membership.members.get(&id).is_some_and(|member| !member.is_leaving);
-        self.peers.has_reported(id) && !is_ending && is_kept
+        self.contacts.has_reported(id) && !is_ending && is_kept
     }
 }
 
@@ -259,7 +259,7 @@ mod tests {
             response.set_msg_type(raft::eraftpb::MessageType::MsgHeartbeatResponse);
             response.from = id;
             health.write(&mut response);
-            self.peers.note_received(
+            self.contacts.note_received(
                 &raftring::raft_rs::from_raft_rs(response).expect("a valid message"),
                 self.now,
             );
@@ -273,7 +273,7 @@ mod tests {
             for _ in 0..ticks {
                 self.ticks += 1;
                 self.now.elapsed += self.tick;
-                self.peers.tick();
+                self.contacts.tick();
                 self.record_indexes();
             }
         }

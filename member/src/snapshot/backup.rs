@@ -15,11 +15,11 @@ use prost::Message as _;
 
 use super::checkpoint::{Checkpoint, SnapshotHead, SnapshotMeta};
 use super::snapshot_file::{self, CopyError};
-use crate::Failure;
 use crate::disk::{Checksum, Dir, HEADER_BYTES, header, read_header};
 use crate::limits::{PROTOCOL, SHARDS_MAX};
 use crate::wire::hello::Identity;
 use crate::wire::version::{PROTOCOL_OF_APP_VERSIONS, PROTOCOL_OF_PACKS, SHARDS_OFFSET};
+use crate::{Failure, Place};
 
 const MAGIC: &[u8; 8] = b"RAFTRBAK";
 const FORMAT: u32 = 1;
@@ -108,7 +108,7 @@ impl Label {
         if self.name == name {
             return Ok(self);
         }
-        Err(Failure::OtherCluster { own: name.to_owned(), other: self.name, place: "the backup".to_owned() })
+        Err(Failure::OtherCluster { own: name.to_owned(), other: self.name, place: Place::Backup })
     }
 }
 

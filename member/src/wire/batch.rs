@@ -57,12 +57,12 @@ pub(crate) struct BatchId {
 
 /// Commands on their way to the leader.
 #[derive(Debug, PartialEq)]
-pub(crate) struct Batch {
+pub(crate) struct ForwardedWrites {
     pub(crate) id: BatchId,
     pub(crate) commands: Vec<Command>,
 }
 
-impl Batch {
+impl ForwardedWrites {
     pub(crate) fn encode(&self) -> Bytes {
         let mut body = vec![BATCH_FORMAT];
         for number in [self.id.term, self.id.start, self.id.number] {
@@ -110,19 +110,20 @@ fn may_be_forwarded(command: &Command) -> bool {
 mod tests {
     use super::*;
 
-    fn batch(commands: Vec<Command>) -> Batch {
-        Batch { id: BatchId { term: 1, start: 2, number: 3 }, commands }
+    fn batch(commands: Vec<Command>) -> ForwardedWrites {
+        ForwardedWrites { id: BatchId { term: 1, start: 2, number: 3 }, commands }
     }
 
     #[test]
     fn a_batch_is_read_as_it_was_written_and_no_change_of_it_panics() {
         let batch = batch(vec![Command::new(Kind::Write, ""), Command::new(Kind::Allow, "http://a:1")]);
         let body = batch.encode();
-        assert_eq!(Batch::decode(body.clone()), Some(batch));
+        assert_eq!(ForwardedWrites::decode(body.clone()), Some(batch));
         for (at, byte) in (0..body.len()).flat_map(|at| (0..=255).map(move |byte| (at, byte))) {
             let mut changed = body.to_vec();
             changed[at] = byte;
-            for decoded in [changed.into(), body.slice(..at)].into_iter().filter_map(Batch::decode) {
+            for decoded in [changed.into(), body.slice(..at)].into_iter().filter_map(ForwardedWrites::decode)
+            {
                 assert!(decoded.commands.iter().all(Command::is_valid));
             }
         }
@@ -143,7 +144,7 @@ mod tests {
             }],
             vec![Command { kind: 99, ..Command::default() }],
         ] {
-            assert!(Batch::decode(batch(commands).encode()).is_none());
+            assert!(ForwardedWrites::decode(batch(commands).encode()).is_none());
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
-use raftring_member::{Cure, Error, Failure, MoveObstacle, Problem, Refusal};
+use raftring_member::{Cure, Error, Failure, MoveObstacle, Place, Problem, Refusal};
 
 fn text() -> String {
     "a".to_owned()
@@ -88,7 +88,12 @@ fn the_kinds_of_refusals_and_which_are_transient() {
 fn the_kinds_and_the_exit_codes_of_failures() {
     for (failure, kind, exit_code) in [
         (Failure::Config { setting: "url", advice: text() }, "config", 78),
-        (Failure::OtherCluster { own: text(), other: text(), place: text() }, "other_cluster", 78),
+        (Failure::OtherCluster { own: text(), other: text(), place: Place::Backup }, "other_cluster", 78),
+        (
+            Failure::OtherCluster { own: text(), other: text(), place: Place::Member(text()) },
+            "other_cluster",
+            1,
+        ),
         (Failure::OtherUrl(text()), "other_url", 1),
         (Failure::Locked, "locked", 1),
         (Failure::NoData, "no_data", 78),

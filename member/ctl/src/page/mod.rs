@@ -12,7 +12,7 @@ use std::path::Path;
 use std::time::UNIX_EPOCH;
 
 use maud::{DOCTYPE, Html, html};
-use raftring_member::status_report::{Report, ToldEvent};
+use raftring_member::ctl::{Report, ToldEvent};
 use serde_json::json;
 
 use crate::activity::{Activity, ShardActivity};

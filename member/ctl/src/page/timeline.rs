@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use maud::{Html, html};
-use raftring_member::status_report::ToldEvent;
+use raftring_member::ctl::ToldEvent;
 
 use crate::output::second;
 

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use crate::group::peers::Contact;
+use crate::group::contacts::Contact;
 use crate::group::raft_state::RaftState;
 use crate::group::time::{Now, Reading};
 use crate::group::warnings::Warning;
@@ -81,7 +81,7 @@ impl Clock {
 fn voters_time(state: &RaftState) -> Option<u64> {
     let now = state.now;
     let voters = || state.membership.voters();
-    let clock_of = |id| match state.peers.contact(id) {
+    let clock_of = |id| match state.contacts.contact(id) {
         _ if id == state.id() => Some(now.wall),
         Contact { health: Some(_), clock, .. } if Rule::ClockIsChecked.holds() => Some(clock.at(now)),
         Contact { health: None, .. } => None,

@@ -17,7 +17,7 @@ use bytes::Bytes;
 use crate::apply::work::Caller;
 use crate::limits::ELECTION_TICKS;
 use crate::rules::Rule;
-use crate::wire::batch::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX, Batch, BatchId};
+use crate::wire::batch::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX, BatchId, ForwardedWrites};
 use crate::wire::command::Command;
 use crate::wire::pack::pack;
 use crate::{Error, Refusal};
@@ -177,7 +177,7 @@ impl<A> Writes<A> {
                 let body = match batch.next {
                     Next::FirstResponse | Next::Response => return None,
                     Next::Resend => batch.body.clone(),
-                    Next::Probe => Batch { id: self.last_batch, commands: Vec::new() }.encode(),
+                    Next::Probe => ForwardedWrites { id: self.last_batch, commands: Vec::new() }.encode(),
                 };
                 batch.next = Next::Response;
                 body
@@ -192,7 +192,7 @@ impl<A> Writes<A> {
         self.proposed += commands.iter().map(Command::count).sum::<u64>() as usize;
         assert!(self.proposed <= self.waiting.len(), "only waiting commands are forwarded");
         self.last_batch.number += 1;
-        let body = Batch { id: self.last_batch, commands }.encode();
+        let body = ForwardedWrites { id: self.last_batch, commands }.encode();
         self.unconfirmed = Some(Unconfirmed { body: body.clone(), calls, next: Next::FirstResponse });
         Some(body)
     }
@@ -363,7 +363,7 @@ mod tests {
         let sent = |writes: &mut Writes<()>| {
             writes
                 .next_request(false)
-                .and_then(|(_, body)| Batch::decode(body))
+                .and_then(|(_, body)| ForwardedWrites::decode(body))
                 .map(|it| (it.id.term, it.commands.len()))
         };
         assert_eq!([sent(&mut writes), sent(&mut writes)], [Some((2, 2)), None]);

@@ -59,9 +59,9 @@ fn is_far_more_distant(one: NodeHealth, other: NodeHealth) -> bool {
 /// True if the leadership should not return to this preferred voter. The limit for that is lower than the one at which a leader
 /// yields, so the leadership does not flap near it. Nor does it return to a voter that would yield it to a third one.
 pub(crate) fn bars_return(state: &RaftState, own: NodeHealth, id: u64) -> bool {
-    let preferred = state.peers.health(id);
+    let preferred = state.contacts.health(id);
     let would_yield = state.membership.voters().any(|third| {
-        let health = state.peers.health(third);
+        let health = state.contacts.health(third);
         (is_slower(preferred, health) || is_far_more_distant(preferred, health)) && state.stays(third, health)
     });
     let would_yield_back =
@@ -72,13 +72,13 @@ pub(crate) fn bars_return(state: &RaftState, own: NodeHealth, id: u64) -> bool {
 /// The first of these members than which no later one is clearly better. The members with a higher priority come first.
 pub(crate) fn least_impaired(state: &RaftState, members: impl Iterator<Item = u64>) -> Option<u64> {
     let mut members = Vec::from_iter(members);
-    members.sort_by_key(|id| Reverse(state.peers.health(*id).leader_priority));
+    members.sort_by_key(|id| Reverse(state.contacts.health(*id).leader_priority));
     members.into_iter().reduce(|best, id| if is_more_impaired(state, best, id) { id } else { best })
 }
 
 /// True if the member `other` would clearly lead better than the member `id`.
 pub(crate) fn is_more_impaired(state: &RaftState, id: u64, other: u64) -> bool {
-    is_worse_if(state.peers.health(id), state.peers.health(other), is_far_longer)
+    is_worse_if(state.contacts.health(id), state.contacts.health(other), is_far_longer)
 }
 
 #[cfg(test)]
@@ -116,7 +116,7 @@ pub(crate) mod tests {
         let own = member(10, Some(0), 0);
         state.hear(2, member(40, Some(0), 0));
         state.hear(3, member(30, Some(0), 0));
-        assert!(!is_worse(state.peers.health(2), own));
+        assert!(!is_worse(state.contacts.health(2), own));
         assert_eq!([2, 3].map(|id| bars_return(&state, own, id)), [true, false]);
     }
 

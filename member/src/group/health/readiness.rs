@@ -105,9 +105,9 @@ fn leader_commit(state: &RaftState) -> Option<u64> {
     if state.is_leader() {
         return (state.applied.term == raft.term).then_some(committed);
     }
-    let reported = state.peers.contact(raft.leader_id).leader_commit;
+    let reported = state.contacts.contact(raft.leader_id).leader_commit;
     let reported = if Rule::ReadinessNeedsLeadersCommit.holds() { reported } else { 0 };
-    state.peers.has_reported(raft.leader_id).then_some(reported.max(committed))
+    state.contacts.has_reported(raft.leader_id).then_some(reported.max(committed))
 }
 
 #[cfg(test)]
@@ -139,7 +139,7 @@ mod tests {
                     heartbeat.set_msg_type(MessageType::MsgHeartbeat);
                     marks.write(&mut heartbeat);
                     let heartbeat = raftring::raft_rs::from_raft_rs(heartbeat).expect("a valid message");
-                    self.state.peers.note_received(&heartbeat, self.state.now);
+                    self.state.contacts.note_received(&heartbeat, self.state.now);
                 }
                 self.state.pass(1);
                 self.tracker.tick(&self.state, false);

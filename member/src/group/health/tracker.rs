@@ -219,7 +219,7 @@ impl NodeHealthTracker {
             healthy > voters / 2 + 1 && !is_stuck && !raft.has_pending_conf()
         } else {
             state.leader_says(CAN_LOSE_VOTER)
-                && state.peers.has_reported(raft.leader_id)
+                && state.contacts.has_reported(raft.leader_id)
                 && is_healthy(state, own, raft.id)
         };
         self.can_lose_voter = can_lose_voter && voters >= 3 && state.ticks >= self.stale_until;
@@ -230,7 +230,7 @@ fn is_disk_full(state: &RaftState, id: u64) -> bool {
     if id == state.id() {
         matches!(state.limits.disk, Some(DiskTrouble::Full | DiskTrouble::Exhausted))
     } else {
-        state.peers.health(id).is_disk_full
+        state.contacts.health(id).is_disk_full
     }
 }
 
@@ -241,7 +241,7 @@ pub(crate) fn is_shard_full(state: &RaftState) -> bool {
         return state.leader_says(SHARD_IS_FULL);
     }
     let majority = state.membership.voters().count() / 2 + 1;
-    let responding = || state.membership.voters().filter(|id| state.peers.responds(*id));
+    let responding = || state.membership.voters().filter(|id| state.contacts.responds(*id));
     responding().filter(|id| !is_disk_full(state, *id)).count() < majority
         && responding().count() >= majority
         && Rule::FullShardTakesChanges.holds()
@@ -256,7 +256,7 @@ pub(crate) fn has_quorum_without(state: &RaftState, own: NodeHealth, id: u64) ->
 /// True if a member runs, is going to stay, and persists new entries.
 fn persists(state: &RaftState, own: NodeHealth, id: u64) -> bool {
     let is_own = id == state.id();
-    let health = if is_own { own } else { state.peers.health(id) };
+    let health = if is_own { own } else { state.contacts.health(id) };
     let persisted = if is_own { state.raft.raft.raft_log.persisted } else { state.matched(id) };
     state.stays(id, health) && persisted >= state.indexes_ago(PERSISTED_TICKS).committed
 }
@@ -265,14 +265,14 @@ fn persists(state: &RaftState, own: NodeHealth, id: u64) -> bool {
 fn is_healthy(state: &RaftState, own: NodeHealth, id: u64) -> bool {
     let index = state.indexes_ago(ELECTION_TICKS).committed;
     let is_own = id == state.id();
-    let is_isolated = if is_own { own.is_isolated } else { state.peers.health(id).is_isolated };
+    let is_isolated = if is_own { own.is_isolated } else { state.contacts.health(id).is_isolated };
     let keeps_up = if is_own { !own.is_behind && own.applied >= index } else { state.has_applied(id, index) };
     persists(state, own, id) && keeps_up && !(is_isolated && state.membership.is_voter(id))
 }
 
 /// True if a follower hears its leader, or a leader hears a majority.
 pub(crate) fn has_leader(state: &RaftState) -> bool {
-    let is_reachable = |id: &u64| state.peers.was_heard_within(*id, RECENT_TICKS);
+    let is_reachable = |id: &u64| state.contacts.was_heard_within(*id, RECENT_TICKS);
     if state.is_leader() {
         let voters = || state.membership.voters();
         voters().filter(is_reachable).count() > voters().count() / 2

@@ -17,7 +17,7 @@ const LATE_TIMEOUTS: Range<usize> = EARLY_TIMEOUTS.end + 1..ELECTION_TICKS * 2;
 
 /// At a follower, the preferred successors that the last heartbeat has named.
 pub(crate) fn preferred(state: &RaftState) -> impl Iterator<Item = u64> {
-    let bits = state.peers.contact(state.raft.raft.leader_id).preferred_successors;
+    let bits = state.contacts.contact(state.raft.raft.leader_id).preferred_successors;
     state.membership.voters().zip(0..u64::BITS).filter(move |(_, at)| bits >> at & 1 == 1).map(|(id, _)| id)
 }
 
@@ -53,7 +53,7 @@ mod tests {
         let mut heartbeat = Message { from: 2, ..Message::default() };
         heartbeat.set_msg_type(MessageType::MsgHeartbeat);
         HeartbeatMarks { preferred_successors, ..HeartbeatMarks::default() }.write(&mut heartbeat);
-        state.peers.note_received(&from_raft_rs(heartbeat).expect("a valid message"), state.now);
+        state.contacts.note_received(&from_raft_rs(heartbeat).expect("a valid message"), state.now);
         let adjusted = (ELECTION_TICKS..2 * ELECTION_TICKS).map(|timeout| {
             state.raft.raft.set_randomized_election_timeout(timeout);
             adjust_timeout(&mut state, false);

@@ -49,7 +49,7 @@ impl Failback {
     }
 
     fn count_kept_up(&mut self, state: &RaftState, preferred: &[u64]) {
-        let runs = |id: &u64| state.peers.responds(*id) && !state.peers.health(*id).is_stopping;
+        let runs = |id: &u64| state.contacts.responds(*id) && !state.contacts.health(*id).is_stopping;
         let mut kept_up = BTreeMap::new();
         for id in preferred.iter().copied().filter(runs) {
             let ticks = self.kept_up.get(&id).copied().unwrap_or(0);
@@ -74,7 +74,7 @@ impl Failback {
 
 /// The members that are preferred to this leader and not impaired, the most preferred first.
 fn preferred(state: &RaftState, own: NodeHealth, target: Option<&Target>) -> Vec<u64> {
-    let health = |id| if id == state.id() { own } else { state.peers.health(id) };
+    let health = |id| if id == state.id() { own } else { state.contacts.health(id) };
     // The sort is stable, so a member of the leader's priority is preferred only if it stands before the leader here.
     let mut order = match target {
         Some(target) => Vec::from_iter(target.ids().chain([state.id()])),

@@ -67,7 +67,7 @@ impl Impaired {
         let must_force = (is_stuck || self.has_tried) && Rule::StuckLeaderForcesTransfer.holds();
         let is_due = |id: u64, since: Duration| {
             let wait_ticks = WAIT_TICKS * self.backoff.factor();
-            let has_fault = has_more_faults(own, state.peers.health(id));
+            let has_fault = has_more_faults(own, state.contacts.health(id));
             let keeps_snapshot = sends_snapshot && !has_fault && !is_stuck;
             let wait_ticks = if keeps_snapshot { wait_ticks.max(SNAPSHOT_WAIT_TICKS) } else { wait_ticks };
             now >= since + state.tick * wait_ticks && could_take_over(state, id)
@@ -89,10 +89,10 @@ impl Impaired {
         counts_delay: impl Fn(u64) -> bool,
     ) {
         let is_better = |id: &u64| {
-            let other = state.peers.health(*id);
+            let other = state.contacts.health(*id);
             // The last report of a silent voter is from before its silence, which counts as a fault at all other members. Its delay
             // still counts, because a leader behind a narrow downlink seldom hears any voter.
-            let is_heard = state.peers.was_heard_within(*id, ELECTION_TICKS);
+            let is_heard = state.contacts.was_heard_within(*id, ELECTION_TICKS);
             // The other end of a broken link may not have noticed that yet.
             let has_fewer_faults = has_more_faults(own, other) && !tracker.has_broken_link(state, *id);
             is_heard && has_fewer_faults || is_slower(own, other) && counts_delay(*id)
@@ -118,10 +118,10 @@ impl Impaired {
 /// Like [`can_lead`](super::successors::can_lead), without the tests of time: to a late leader all voters seem late. The delay of a
 /// voter says whether its state machine keeps up.
 fn could_take_over(state: &RaftState, id: u64) -> bool {
-    let health = state.peers.health(id);
+    let health = state.contacts.health(id);
     let is_leaving = state.membership.members.get(&id).is_none_or(|member| member.is_leaving);
     let is_unfit = health.is_behind || health.is_disk_broken || health.is_stopping || is_leaving;
-    !is_unfit && state.peers.runs(id) && state.matched(id) >= state.indexes_ago(ELECTION_TICKS).committed
+    !is_unfit && state.contacts.runs(id) && state.matched(id) >= state.indexes_ago(ELECTION_TICKS).committed
 }
 
 #[cfg(test)]

@@ -71,12 +71,13 @@ impl InheritedDelay {
         });
         let is_new = now < election.time + state.tick * ONSET_TICKS;
         if is_new {
-            election.former_delay = election.former_delay.max(excess(state.peers.health(self.predecessor)));
+            election.former_delay =
+                election.former_delay.max(excess(state.contacts.health(self.predecessor)));
         }
         let Election { own_delay, former_delay, .. } = *election;
         election.is_inherited |= is_new && is_far_longer(former_delay, own_delay) && own >= former_delay / 2;
         let others =
-            || state.membership.voters().filter(|id| *id != state.id()).map(|id| state.peers.health(id));
+            || state.membership.voters().filter(|id| *id != state.id()).map(|id| state.contacts.health(id));
         let present = if Rule::ExcuseEndsWithLoad.holds() { waits.longest } else { own };
         if present >= former_delay / 4 && others().any(is_later_than) {
             election.loaded_at = now;

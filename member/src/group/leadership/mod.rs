@@ -208,7 +208,7 @@ impl Leadership {
     /// Updates the successors for the next heartbeats. Returns true if a transfer goes to a voter that has died since it began.
     pub(super) fn review(&mut self, state: &RaftState) -> bool {
         self.successors = Successors::of(state);
-        state.raft.raft.lead_transferee.is_some_and(|id| !state.peers.has_reported(id))
+        state.raft.raft.lead_transferee.is_some_and(|id| !state.contacts.has_reported(id))
     }
 }
 

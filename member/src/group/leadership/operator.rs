@@ -80,7 +80,7 @@ fn would_transfer(state: &RaftState, id: u64) -> bool {
     if state.is_leader() {
         return can_lead(state, id);
     }
-    let named = state.peers.contact(state.raft.raft.leader_id).successors;
+    let named = state.contacts.contact(state.raft.raft.leader_id).successors;
     let position = state.membership.voters().position(|voter| voter == id);
     position.is_some_and(|at| named >> at & 1 == 1)
 }
@@ -88,7 +88,7 @@ fn would_transfer(state: &RaftState, id: u64) -> bool {
 /// Why no transfer to this member has begun.
 fn obstacle(state: &RaftState, to: u64) -> Refusal {
     let leader = state.raft.raft.leader_id;
-    if !state.peers.has_reported(leader) {
+    if !state.contacts.has_reported(leader) {
         Refusal::NoLeader
     } else if would_transfer(state, to) {
         Refusal::Changing

@@ -29,9 +29,9 @@ impl Successors {
     /// possible successors.
     pub(in crate::group) fn ready_voters(self, state: &RaftState) -> u64 {
         let leader = state.raft.raft.leader_id;
-        let named = if state.is_leader() { self.able } else { state.peers.contact(leader).successors };
+        let named = if state.is_leader() { self.able } else { state.contacts.contact(leader).successors };
         match state.membership.voters().position(|id| id == leader) {
-            Some(at) if state.peers.has_reported(leader) => named | 1 << at,
+            Some(at) if state.contacts.has_reported(leader) => named | 1 << at,
             _ => 0,
         }
     }
@@ -45,7 +45,7 @@ fn voter_bits(state: &RaftState, is_set: impl Fn(u64) -> bool) -> u64 {
 /// At the leader, the voters with the highest priority, of those that can lead and are not impaired. The list is empty while all
 /// successors have the same priority.
 fn preferred_successors(state: &RaftState) -> Vec<u64> {
-    let priority = |id: u64| state.peers.health(id).leader_priority;
+    let priority = |id: u64| state.contacts.health(id).leader_priority;
     let successors = || state.membership.voters().filter(|id| is_successor(state, *id));
     let are_equal = successors().map(priority).min() == successors().map(priority).max();
     if are_equal || !Rule::SuccessorFollowsPriority.holds() {
@@ -68,7 +68,7 @@ pub(super) fn successor(state: &RaftState) -> Option<u64> {
 }
 
 pub(super) fn is_successor(state: &RaftState, id: u64) -> bool {
-    id != state.id() && state.membership.is_voter(id) && state.stays(id, state.peers.health(id))
+    id != state.id() && state.membership.is_voter(id) && state.stays(id, state.contacts.health(id))
 }
 
 /// At the leader, true for another voter that responds, is going to stay, and whose state machine keeps up.
@@ -79,7 +79,7 @@ pub(in crate::group) fn can_lead(state: &RaftState, id: u64) -> bool {
 /// A distant follower needs two round trips more. A heartbeat commits only the entries that the follower has acknowledged, and the
 /// report must then travel back.
 fn report_ticks(state: &RaftState, id: u64) -> usize {
-    let travel_ticks = (2 * state.peers.contact(id).distance.as_nanos() / state.tick.as_nanos()) as usize;
+    let travel_ticks = (2 * state.contacts.contact(id).distance.as_nanos() / state.tick.as_nanos()) as usize;
     REPORT_TICKS + if Rule::DistantVoterKeepsUp.holds() { travel_ticks } else { 0 }
 }
 

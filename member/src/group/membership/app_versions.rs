@@ -57,7 +57,7 @@ impl AppVersions {
 
     /// A member that is down supports no version.
     fn next_version(&self, state: &RaftState) -> Option<u16> {
-        let RaftState { membership, peers, .. } = state;
+        let RaftState { membership, contacts, .. } = state;
         let is_due = state.is_leader()
             && u32::from(state.app_version) > membership.app_version
             && (!membership.is_app_version_held || !Rule::HeldAppVersionStays.holds())
@@ -67,9 +67,10 @@ impl AppVersions {
         if !is_due {
             return None;
         }
-        let supported =
-            |id| if peers.was_heard_within(id, RECENT_TICKS) { peers.health(id).app_version } else { 0 };
-        let others = peers.others().map(supported).filter(|_| Rule::AllSupportAppVersion.holds());
+        let supported = |id| {
+            if contacts.was_heard_within(id, RECENT_TICKS) { contacts.health(id).app_version } else { 0 }
+        };
+        let others = contacts.others().map(supported).filter(|_| Rule::AllSupportAppVersion.holds());
         let common = others.fold(state.app_version, u16::min);
         (u32::from(common) > membership.app_version).then_some(common)
     }
@@ -94,11 +95,11 @@ impl AppVersions {
 /// True if no member would stop at an `AppHold` in the log.
 pub(crate) fn takes_holds(state: &RaftState) -> bool {
     let speaks_it =
-        |id| state.peers.responds(id) && state.peers.health(id).protocol >= PROTOCOL_OF_APP_VERSIONS;
+        |id| state.contacts.responds(id) && state.contacts.health(id).protocol >= PROTOCOL_OF_APP_VERSIONS;
     if state.membership.protocol() >= PROTOCOL_OF_APP_VERSIONS {
         true
     } else if state.is_leader() {
-        state.protocol >= PROTOCOL_OF_APP_VERSIONS && state.peers.others().all(speaks_it)
+        state.protocol >= PROTOCOL_OF_APP_VERSIONS && state.contacts.others().all(speaks_it)
     } else {
         state.leader_says(TAKES_HOLDS)
     }

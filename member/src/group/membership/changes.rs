@@ -32,7 +32,7 @@ impl Admissions {
 
     /// Decides on a request to join. A member with an empty data directory repeats that request until it has a snapshot.
     pub(crate) fn admit(&self, state: &RaftState, joiner: &Joiner) -> Option<Action> {
-        let RaftState { membership, peers, .. } = state;
+        let RaftState { membership, contacts, .. } = state;
         let id = joiner.id;
         let url = &*joiner.url;
         let is_known = id == 0 || membership.members.contains_key(&id) || membership.removed.contains(&id);
@@ -47,7 +47,7 @@ impl Admissions {
             // A read replica uses its `allow` up when it is added. If it fails before its first snapshot, it
             // returns with another id.
             let has_failed =
-                |id: &u64| state.matched(*id) == 0 && peers.is_silent(*id) && peers.contact(*id).is_new;
+                |id: &u64| state.matched(*id) == 0 && contacts.is_silent(*id) && contacts.contact(*id).is_new;
             return membership
                 .id_at(url)
                 .filter(|id| state.is_leader() && has_failed(id))
@@ -58,7 +58,7 @@ impl Admissions {
         }
         match membership.id_at(url) {
             // The former member has lost its data, because the joiner has its URL.
-            Some(former) if peers.is_silent(former) || !Rule::OnlySilentIsReplaced.holds() => {
+            Some(former) if contacts.is_silent(former) || !Rule::OnlySilentIsReplaced.holds() => {
                 Some(Action::Change(ConfChangeRemoveNode, former, String::new()))
             }
             None if membership.members.len() < MEMBERS_MAX => {
@@ -91,12 +91,12 @@ fn is_compatible(state: &RaftState, joiner: &Joiner) -> bool {
 
 /// At the leader, switches to protocol 2 once all members have reported that they speak it.
 pub(crate) fn switch_protocol(state: &RaftState) -> Option<Action> {
-    let speaks_it = |id| state.peers.health(id).protocol >= PROTOCOL_OF_PACKS;
+    let speaks_it = |id| state.contacts.health(id).protocol >= PROTOCOL_OF_PACKS;
     let is_due = state.is_leader()
         && state.membership.protocol() < PROTOCOL_OF_PACKS.min(state.protocol)
         && state.membership.is_bootstrapped()
         && !state.raft.raft.has_pending_conf()
-        && (state.peers.others().all(speaks_it) || !Rule::AllSpeakProtocol.holds());
+        && (state.contacts.others().all(speaks_it) || !Rule::AllSpeakProtocol.holds());
     is_due.then_some(Action::Upgrade)
 }
 
@@ -106,7 +106,7 @@ pub(crate) fn next_change(state: &RaftState, own: NodeHealth) -> Option<Action> 
     if !state.is_leader() {
         return None;
     }
-    let RaftState { membership, peers, .. } = state;
+    let RaftState { membership, contacts, .. } = state;
     let learner = membership.members.iter().find(|(id, member)| {
         let is_candidate =
             !member.is_voter && (!member.is_read_replica || !Rule::ReplicaIsNotPromoted.holds());
@@ -123,7 +123,7 @@ pub(crate) fn next_change(state: &RaftState, own: NodeHealth) -> Option<Action> 
         return Some(Action::Change(ConfChangeRemoveNode, id, String::new()));
     }
     let url = membership.url_of(membership.leaving().next()?);
-    if peers.others().all(|id| peers.responds(id) || peers.is_silent(id)) {
+    if contacts.others().all(|id| contacts.responds(id) || contacts.is_silent(id)) {
         state.warn(Warning::RemovalIsPending, || {
             let call = state.vocabulary.name("cancel_removal");
             format!("{url} is removed as soon as the others are a majority: {call} keeps it")
@@ -138,7 +138,7 @@ fn has_caught_up(state: &RaftState, id: u64) -> bool {
     let is_near = matched > 0 && matched + LAG_MAX >= state.indexes_ago(1).committed;
     // A voter whose state machine fails would cost the cluster its majority.
     let has_state = state.has_applied(id, state.indexes_ago(ELECTION_TICKS).applied.max(1));
-    is_near && state.peers.responds(id) && (has_state || !Rule::LearnerHasApplied.holds())
+    is_near && state.contacts.responds(id) && (has_state || !Rule::LearnerHasApplied.holds())
         || !Rule::LearnerCatchesUp.holds()
 }
 

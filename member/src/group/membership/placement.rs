@@ -122,7 +122,7 @@ impl Placement {
             return false;
         }
         let voters = || seen.membership.voters();
-        let has_applied = |id: &u64| *id == state.id() || state.peers.health(*id).applied >= seen.index;
+        let has_applied = |id: &u64| *id == state.id() || state.contacts.health(*id).applied >= seen.index;
         2 * voters().filter(has_applied).count() > voters().count() || !Rule::ChangeIsSettled.holds()
     }
 
@@ -170,9 +170,9 @@ fn next_change(state: &RaftState, own: NodeHealth, target: &Target, awaits_relea
     }
     // A removed replica would not learn the outcome of its calls.
     let may_have_calls = |id| {
-        let runs = id != state.id() && !state.peers.is_silent(id);
+        let runs = id != state.id() && !state.contacts.is_silent(id);
         runs && awaits_release
-            && !state.peers.health(id).is_released
+            && !state.contacts.health(id).is_released
             && Rule::RetiredReplicaFinishesCalls.holds()
     };
     let is_spare = |id: &u64| {

@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
+use crate::group::contacts::Contact;
 use crate::group::health::tracker;
-use crate::group::peers::Contact;
 use crate::group::raft_state::RaftState;
 use crate::group::warnings::Warning;
 use crate::limits::RECENT_TICKS;
@@ -27,7 +27,7 @@ pub(crate) fn request(state: &RaftState, id: u64, url: &str) -> Result<(Command,
     let leader = state.raft.raft.leader_id;
     let term = state.raft.raft.term;
     if !state.is_leader()
-        && (state.peers.contact(leader).leader_term != term || !state.peers.has_reported(leader))
+        && (state.contacts.contact(leader).leader_term != term || !state.contacts.has_reported(leader))
     {
         return Err(Refusal::NoLeader);
     }
@@ -43,12 +43,12 @@ pub(crate) fn obstacle(
     own: NodeHealth,
     request: &Command,
 ) -> Option<(ConfChangeResult, u64)> {
-    let RaftState { membership, peers, .. } = state;
+    let RaftState { membership, contacts, .. } = state;
     if !membership.members.contains_key(&request.client) {
         return Some((ConfChangeResult::NotAMember, request.client));
     }
     let of_member = |id: u64| {
-        let health = match peers.contact(id) {
+        let health = match contacts.contact(id) {
             _ if id == state.id() => own,
             Contact { health: Some(health), .. } => health,
             Contact { silent_ticks, .. } => {

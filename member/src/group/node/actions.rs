@@ -36,7 +36,7 @@ impl<S: StateMachine> Node<S> {
             }
             Action::AllowAgain(id) => {
                 let is_proposed = self.propose([self.command_about(Kind::Allow, id)]);
-                self.state.peers.set_new(id, !is_proposed);
+                self.state.contacts.set_new(id, !is_proposed);
             }
             Action::Upgrade => self.propose_switch(Kind::Upgrade, PROTOCOL_OF_PACKS.into()),
             Action::UpgradeApp(version) => self.propose_switch(Kind::AppUpgrade, version.into()),

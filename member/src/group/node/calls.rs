@@ -20,7 +20,7 @@ use crate::group::storage::resource_limits::DiskTrouble;
 use crate::group::warnings::Warning;
 use crate::limits::{ELECTION_TICKS, limits};
 use crate::rules::{Rule, mutant};
-use crate::wire::batch::{Batch, unreadable_batch};
+use crate::wire::batch::{ForwardedWrites, unreadable_batch};
 use crate::wire::command::{Command, Kind};
 use crate::wire::version::PROTOCOL_OF_PACKS;
 use crate::{Refusal, StateMachine};
@@ -129,7 +129,7 @@ impl<S: StateMachine> Node<S> {
 
     /// Handles a batch that a follower has forwarded. Dropping `respond` refuses the batch, and the follower sends it again.
     pub(super) fn serve_batch(&mut self, from: u64, body: Bytes, respond: Respond) {
-        let Some(batch) = Batch::decode(body) else {
+        let Some(batch) = ForwardedWrites::decode(body) else {
             respond(unreadable_batch().into());
             return;
         };
@@ -141,7 +141,7 @@ impl<S: StateMachine> Node<S> {
     }
 
     /// Returns the response, which is empty if this leader has the batch in its log, from this request or an earlier one.
-    fn accept_batch(&mut self, from: u64, batch: Batch) -> Option<&'static str> {
+    fn accept_batch(&mut self, from: u64, batch: ForwardedWrites) -> Option<&'static str> {
         let takes_space = || !batch.commands.iter().all(|command| frees_space(&*self.executor, command));
         let is_behind = self.refuses_writes() || self.only_frees_space() && takes_space();
         let is_for_this_term =
@@ -150,14 +150,14 @@ impl<S: StateMachine> Node<S> {
         if !self.state.is_leader() || !is_for_this_term || !is_from_member {
             return None;
         }
-        if let Some(response) = self.state.peers.screen_batch(from, batch.id, is_behind) {
+        if let Some(response) = self.state.contacts.screen_batch(from, batch.id, is_behind) {
             return Some(response);
         }
         // A batch without commands is a probe, which asks whether the batch has arrived.
         if batch.commands.is_empty() || is_behind || !self.append(batch.commands) {
             return None;
         }
-        self.state.peers.note_accepted(from, batch.id);
+        self.state.contacts.note_accepted(from, batch.id);
         self.saves.tell_when_committed(from, self.state.raft.raft.raft_log.last_index());
         Some("")
     }

@@ -77,8 +77,8 @@ impl<S: StateMachine> Node<S> {
 
         let is_source = |id| {
             id != state.id()
-                && !state.peers.is_silent(id)
-                && state.peers.health(id).impairment.is_none_or(|it| !it.is_different)
+                && !state.contacts.is_silent(id)
+                && state.contacts.health(id).impairment.is_none_or(|it| !it.is_different)
         };
         if shard.is_none() && state.is_leader() && !state.membership.voters().any(is_source) {
             problems.push(Problem::NoReplicaToCopy { shard });

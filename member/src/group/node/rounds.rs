@@ -51,7 +51,7 @@ impl<S: StateMachine> raft_rs::Member for Node<S> {
         if !self.trickle.admits(&message) {
             return Ok(());
         }
-        if self.state.peers.note_received(&message, self.state.now) {
+        if self.state.contacts.note_received(&message, self.state.now) {
             if kind == MessageType::MsgHeartbeatResp {
                 let step = self.leadership.note_response(&self.state, from);
                 self.move_leadership(step);
@@ -168,7 +168,7 @@ impl<S: StateMachine> raft_rs::Member for Node<S> {
     }
 
     fn leadership_changed(&mut self, _: &SoftState) {
-        self.state.peers.reset_contacts();
+        self.state.contacts.reset_contacts();
         self.leadership.note_new_leader();
         // The heartbeat responses bring the clocks, which a leader needs before its first write.
         self.state.raft.ping();
@@ -250,7 +250,7 @@ impl<S: StateMachine> Node<S> {
             eraftpb::MessageType::MsgAppend if !message.entries.is_empty() => {
                 let progress = self.state.raft.raft.prs().get(message.to);
                 if progress.is_some_and(|progress| progress.state == ProgressState::Probe) {
-                    self.state.peers.limit_probe(message);
+                    self.state.contacts.limit_probe(message);
                 }
             }
             _ => {}
@@ -304,7 +304,7 @@ impl<S: StateMachine> Node<S> {
         // membership, because that quorum may need the removed member.
         self.persist_commit()?;
         self.membership_changed();
-        self.state.peers.set_new(step.node_id, is_admitted);
+        self.state.contacts.set_new(step.node_id, is_admitted);
         Ok(())
     }
 
@@ -340,7 +340,7 @@ impl<S: StateMachine> Node<S> {
     }
 
     fn membership_changed(&mut self) {
-        self.state.peers.set_members(&self.state.membership);
+        self.state.contacts.set_members(&self.state.membership);
         self.publish();
         self.conf_changes.retry();
     }

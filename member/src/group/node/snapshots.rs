@@ -245,7 +245,7 @@ impl Snapshots {
 
     /// Records the outcome of a snapshot transfer.
     pub(super) fn note_transfer(&self, state: &mut RaftState, to: u64, status: SnapshotStatus) {
-        let keeps_failing = state.peers.note_snapshot(to, status != SnapshotStatus::Finish);
+        let keeps_failing = state.contacts.note_snapshot(to, status != SnapshotStatus::Finish);
         if keeps_failing {
             let url = state.membership.url_of(to);
             state.warn(Warning::SnapshotIsNotSent, || {
@@ -259,8 +259,8 @@ impl Snapshots {
     pub(super) fn update_withheld(&self, state: &mut RaftState) {
         // A shard whose snapshot hangs holds no permit, and must still try again.
         let may_send = state.limits.may_send_snapshots || self.hangs(state);
-        let RaftState { raft, peers, .. } = state;
-        let withheld = peers.others().filter(|id| !may_send || peers.contact(*id).snapshot_pause > 0);
+        let RaftState { raft, contacts, .. } = state;
+        let withheld = contacts.others().filter(|id| !may_send || contacts.contact(*id).snapshot_pause > 0);
         raft.mut_store().withhold_snapshots(withheld);
     }
 }

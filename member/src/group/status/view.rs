@@ -9,8 +9,8 @@ use super::obstacle::MoveObstacle;
 use super::problem::Details;
 use super::problem::Problem;
 use crate::apply::progress::Progress;
+use crate::group::contacts::Contact;
 use crate::group::health::readiness::{PATIENCE_TICKS, Readiness, Unready};
-use crate::group::peers::Contact;
 use crate::group::raft_state::RaftState;
 use crate::group::storage::catch_up::CatchUp;
 use crate::group::time::Reading;
@@ -212,7 +212,7 @@ impl View {
 /// At the leader, the other members.
 pub(crate) fn describe_peers(state: &RaftState) -> Vec<Peer> {
     let describe = |id| {
-        let Contact { health, silent_ticks, .. } = state.peers.contact(id);
+        let Contact { health, silent_ticks, .. } = state.contacts.contact(id);
         let applied = health.map_or_else(|| state.matched(id), |health| health.applied);
         Peer {
             url: state.membership.url_of(id).to_owned(),
@@ -223,7 +223,7 @@ pub(crate) fn describe_peers(state: &RaftState) -> Vec<Peer> {
             silence: state.tick.saturating_mul(silent_ticks.saturating_sub(1) as u32),
         }
     };
-    let mut peers: Vec<_> = state.peers.others().filter(|_| state.is_leader()).map(describe).collect();
+    let mut peers: Vec<_> = state.contacts.others().filter(|_| state.is_leader()).map(describe).collect();
     peers.sort_by(|one, other| one.url.cmp(&other.url));
     peers
 }

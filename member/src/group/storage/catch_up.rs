@@ -21,7 +21,7 @@ const BYTES_PER_SECOND: u64 = 10 << 20;
 
 /// At the leader, each other member with its progress.
 fn followers(state: &RaftState) -> impl Iterator<Item = (u64, &raft::Progress)> {
-    let others = state.peers.others().filter(|_| state.is_leader());
+    let others = state.contacts.others().filter(|_| state.is_leader());
     others.filter_map(|id| Some((id, state.raft.raft.prs().get(id)?)))
 }
 
@@ -59,7 +59,7 @@ pub(crate) fn plan_fetches(
     let only_on_disk = log.entries.first()..log.entries.first_in_memory();
     let mut plan = FetchPlan::default();
     for (id, progress) in followers(state).filter(|(_, progress)| only_on_disk.contains(&progress.next_idx)) {
-        let health = state.peers.health(id);
+        let health = state.contacts.health(id);
         let takes_entries = !health.is_behind || health.is_disk_full && is_shard_full;
         let has_room = takes_entries && (progress.ins.count() < IN_FLIGHT_MAX || has_ticked);
         let has_next = log.has_fetched(id, progress.next_idx);
@@ -67,7 +67,7 @@ pub(crate) fn plan_fetches(
         if has_next || size.chunks(state) > 1 && log.has_fetched(id, first_needed(progress)) {
             plan.in_use.push(id);
         }
-        if !has_next && has_room && progress.state != ProgressState::Snapshot && state.peers.responds(id) {
+        if !has_next && has_room && progress.state != ProgressState::Snapshot && state.contacts.responds(id) {
             plan.needed.push(Fetch { follower: id, index: progress.next_idx });
         }
     }
@@ -114,7 +114,8 @@ pub(crate) struct CatchUp {
 
 pub(crate) fn describe(state: &RaftState) -> CatchUp {
     let learners = followers(state).filter(|(id, _)| !state.membership.is_voter(*id));
-    let applied = learners.map(|(id, _)| state.peers.health(id).applied).filter(|applied| *applied > 0).min();
+    let applied =
+        learners.map(|(id, _)| state.contacts.health(id).applied).filter(|applied| *applied > 0).min();
     CatchUp {
         saved_bytes: is_save_progress(state).then(|| state.progress.saving.bytes()),
         learner_lag: applied.map(|applied| state.raft.raft.raft_log.committed.saturating_sub(applied)),
@@ -125,8 +126,8 @@ pub(crate) fn describe(state: &RaftState) -> CatchUp {
 /// saves for a follower whose transfers keep failing would look like progress for ever.
 fn is_save_progress(state: &RaftState) -> bool {
     let is_futile =
-        |id| state.peers.contact(id).do_snapshots_keep_failing() && Rule::FutileSaveIsNoProgress.holds();
-    beyond_log(state).any(|id| state.peers.responds(id) && !is_futile(id))
+        |id| state.contacts.contact(id).do_snapshots_keep_failing() && Rule::FutileSaveIsNoProgress.holds();
+    beyond_log(state).any(|id| state.contacts.responds(id) && !is_futile(id))
 }
 
 /// The followers that need entries from before the log.
@@ -137,13 +138,13 @@ pub(crate) fn beyond_log(state: &RaftState) -> impl Iterator<Item = u64> {
 
 /// True if a follower that responds needs entries from before the log.
 pub(crate) fn is_snapshot_awaited(state: &RaftState) -> bool {
-    beyond_log(state).any(|id| state.peers.responds(id))
+    beyond_log(state).any(|id| state.contacts.responds(id))
 }
 
 /// The followers to which a snapshot is on its way.
 pub(crate) fn snapshot_receivers(state: &RaftState) -> impl Iterator<Item = u64> {
     let receivers = followers(state).filter(|(_, progress)| progress.state == ProgressState::Snapshot);
-    receivers.map(|(id, _)| id).filter(|id| state.peers.responds(*id))
+    receivers.map(|(id, _)| id).filter(|id| state.contacts.responds(*id))
 }
 
 /// True if a follower receives a snapshot, or waits for one.
@@ -156,19 +157,19 @@ pub(crate) fn is_snapshot_due(state: &RaftState) -> bool {
     let first = state.log().entries.first();
     followers(state).any(|(id, progress)| {
         let needs_one = progress.state == ProgressState::Snapshot || first_needed(progress) < first;
-        needs_one && state.peers.responds(id) && state.peers.contact(id).snapshot_pause == 0
+        needs_one && state.contacts.responds(id) && state.contacts.contact(id).snapshot_pause == 0
     })
 }
 
 /// The followers that have got a snapshot from this leader, and have not caught up since.
 fn after_snapshot(state: &RaftState) -> impl Iterator<Item = u64> {
-    followers(state).map(|(id, _)| id).filter(|id| state.peers.contact(*id).follows_snapshot)
+    followers(state).map(|(id, _)| id).filter(|id| state.contacts.contact(*id).follows_snapshot)
 }
 
 pub(crate) fn note_caught_up(state: &mut RaftState) {
     let has_caught_up = |id: &u64| state.has_applied(*id, state.indexes_ago(ELECTION_TICKS).committed);
     for id in Vec::from_iter(after_snapshot(state).filter(has_caught_up)) {
-        state.peers.note_caught_up(id);
+        state.contacts.note_caught_up(id);
     }
 }
 
@@ -176,14 +177,14 @@ pub(crate) fn note_caught_up(state: &mut RaftState) {
 /// to send a second snapshot.
 pub(crate) fn follows_snapshot(state: &RaftState) -> bool {
     let is_in_log = |id| beyond_log(state).all(|beyond| beyond != id);
-    after_snapshot(state).any(|id| state.peers.responds(id) && is_in_log(id))
+    after_snapshot(state).any(|id| state.contacts.responds(id) && is_in_log(id))
         && Rule::CatchUpEndsBeforeYield.holds()
 }
 
 /// The first entry to keep for followers. A follower that is receiving a large snapshot would otherwise need another afterwards.
 pub(crate) fn first_to_keep(state: &RaftState, state_bytes: u64) -> u64 {
     let ticks = ELECTION_TICKS + state.ticks_in(Duration::from_secs(state_bytes / BYTES_PER_SECOND));
-    let heard = followers(state).filter(|(id, _)| state.peers.was_heard_within(*id, ticks));
+    let heard = followers(state).filter(|(id, _)| state.contacts.was_heard_within(*id, ticks));
     let needed = heard.map(|(_, progress)| first_needed(progress));
     needed.filter(|index| *index >= state.log().entries.first()).min().unwrap_or(u64::MAX)
 }

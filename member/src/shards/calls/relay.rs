@@ -79,7 +79,7 @@ struct CallQueue {
     /// The calls after that batch.
     waiting: VecDeque<ShardCall>,
     /// The last batch that was begun.
-    batch: Batch,
+    batch: RelayedCalls,
     /// True if the next batch must wait for the next tick, or for another leader.
     is_paused: bool,
     /// What the last response says about the calls that wait. A call that times out gets this refusal while the leader is heard.
@@ -89,7 +89,7 @@ struct CallQueue {
 }
 
 #[derive(Default)]
-struct Batch {
+struct RelayedCalls {
     number: u64,
     route: Route,
     sent_at: Duration,
@@ -279,7 +279,7 @@ impl CallQueue {
             bytes += call.body.data.len();
             self.in_flight.push_back(call);
         }
-        self.batch = Batch { number, route, sent_at: now, expired_calls: 0 };
+        self.batch = RelayedCalls { number, route, sent_at: now, expired_calls: 0 };
         self.in_flight.iter().map(|call| call.body.clone()).collect()
     }
 

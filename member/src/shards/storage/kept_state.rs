@@ -16,7 +16,7 @@ use crate::snapshot::checkpoint::SnapshotMeta;
 use crate::snapshot::{kept_backup, snapshot_file};
 use crate::wal::scan::scan;
 use crate::wire::hello::Identity;
-use crate::{Config, Failure, Sharded, StateMachine};
+use crate::{Config, Failure, Place, Sharded, StateMachine};
 
 /// `open` may return a state whose rows have been deleted.
 pub(crate) fn read<S: StateMachine>(
@@ -47,7 +47,7 @@ pub(crate) fn save<S: Sharded>(
         // The program of another cluster would spoil a state that has its own files.
         if identity.name != config.name {
             let (own, other) = (config.name.clone(), identity.name.clone());
-            return Err(Failure::OtherCluster { own, other, place: "its data directory".to_owned() });
+            return Err(Failure::OtherCluster { own, other, place: Place::DataDirectory });
         }
         let shard = identity.shard() as u16;
         let state = open(shard).map_err(|error| Failure::Open(Arc::new(error)))?;

@@ -18,7 +18,7 @@ use crate::snapshot::checkpoint::SnapshotMeta;
 use crate::snapshot::snapshot_file;
 use crate::wire::ids::ReplicaId;
 use crate::wire::version::PROTOCOL_OF_APP_VERSIONS;
-use crate::{Config, Failure};
+use crate::{Config, Failure, Place};
 
 pub(crate) const NAME: &str = "restored";
 const MAGIC: &[u8; 8] = b"RAFTRPRT";
@@ -108,7 +108,7 @@ impl Part {
         if self.name != config.name {
             let own = config.name.clone();
             let other = self.name.clone();
-            return Err(Failure::OtherCluster { own, other, place: "its data directory".to_owned() });
+            return Err(Failure::OtherCluster { own, other, place: Place::DataDirectory });
         }
         config.check_shards("the restored backup", self.shards, self.replicas)
     }

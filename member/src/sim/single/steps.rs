@@ -29,7 +29,7 @@ use crate::snapshot::checkpoint::{Checkpoint, SnapshotHead, SnapshotMeta};
 use crate::snapshot::snapshot_file;
 use crate::wal::scan::scan;
 use crate::wal::writer::Writer;
-use crate::wire::batch::{Batch, BatchId, LEADER_IS_BEHIND, unreadable_batch};
+use crate::wire::batch::{BatchId, ForwardedWrites, LEADER_IS_BEHIND, unreadable_batch};
 use crate::wire::command::{Command, Kind};
 use crate::wire::hello::Joiner;
 use crate::wire::membership::Membership;
@@ -101,7 +101,7 @@ impl Leader {
     /// Returns the response.
     fn forward(&mut self, number: u64, command: Command) -> Option<Bytes> {
         let id = BatchId { term: self.process.view().term, start: 1, number };
-        let body = Batch { id, commands: vec![command] }.encode();
+        let body = ForwardedWrites { id, commands: vec![command] }.encode();
         let (sender, responses) = channel();
         self.input(Input::Batch { from: 2, body, respond: Box::new(move |body| _ = sender.send(body)) });
         responses.try_recv().ok()

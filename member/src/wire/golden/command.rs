@@ -6,7 +6,7 @@ use prost::Message as _;
 use super::{B, assert_fields};
 use crate::limits::Limits;
 use crate::wire::batch::{
-    BATCH_COMMANDS_MAX, Batch, LEADER_IS_BEHIND, REQUEST_BYTES_MAX, of_shard, to_shard,
+    BATCH_COMMANDS_MAX, ForwardedWrites, LEADER_IS_BEHIND, REQUEST_BYTES_MAX, of_shard, to_shard,
 };
 use crate::wire::command::{Command, Kind, SUBMIT_NUMBERS, is_check};
 use crate::wire::hello::HELLO_BYTES_MAX;
@@ -82,7 +82,7 @@ fn checks_and_submitted_writes_are_told_by_their_clients_and_numbers() {
 fn a_batch_and_its_rejection() {
     let bytes =
         b"\x01\x07\0\0\0\0\0\0\0\x08\0\0\0\0\0\0\0\x09\0\0\0\0\0\0\0\x05\x08\x01\x12\x01w\x02\x08\x03";
-    let batch = Batch::decode(Bytes::from_static(bytes)).expect("a batch");
+    let batch = ForwardedWrites::decode(Bytes::from_static(bytes)).expect("a batch");
     assert_eq!([batch.id.term, batch.id.start, batch.id.number], [7, 8, 9]);
     assert_eq!(batch.commands, [Command::new(Kind::Write, "w"), Command::new(Kind::NewClient, "")]);
     assert_eq!(batch.encode(), bytes[..]);

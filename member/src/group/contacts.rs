@@ -16,10 +16,10 @@ use crate::wire::membership::Membership;
 /// The backoff after a failed snapshot transfer begins at two ticks, and doubles up to 2 to the power of this number.
 const PAUSE_DOUBLINGS_MAX: u32 = 5;
 
-pub(super) struct Peers {
+pub(super) struct Contacts {
     own: u64,
     /// A contact for each member, this member included.
-    contacts: BTreeMap<u64, Contact>,
+    by_member: BTreeMap<u64, Contact>,
     batches: BTreeMap<u64, LastBatches>,
 }
 
@@ -71,29 +71,29 @@ impl Contact {
     }
 }
 
-impl Peers {
+impl Contacts {
     pub(super) fn new(own: u64, membership: &Membership) -> Self {
-        let contacts = membership.members.keys().map(|id| (*id, Contact::default())).collect();
-        Self { own, contacts, batches: BTreeMap::new() }
+        let by_member = membership.members.keys().map(|id| (*id, Contact::default())).collect();
+        Self { own, by_member, batches: BTreeMap::new() }
     }
 
     /// Adopts a new membership. What a leader has reported about the loss of one of the former voters no longer holds.
     pub(super) fn set_members(&mut self, membership: &Membership) {
-        self.contacts = membership.members.keys().map(|id| (*id, self.contact(*id))).collect();
-        for contact in self.contacts.values_mut() {
+        self.by_member = membership.members.keys().map(|id| (*id, self.contact(*id))).collect();
+        for contact in self.by_member.values_mut() {
             contact.leader_flags &= !CAN_LOSE_VOTER;
         }
         self.batches.retain(|id, _| membership.members.contains_key(id));
     }
 
     pub(super) fn reset_contacts(&mut self) {
-        for contact in self.contacts.values_mut() {
+        for contact in self.by_member.values_mut() {
             *contact = Contact::default();
         }
     }
 
     pub(super) fn tick(&mut self) {
-        for contact in self.contacts.values_mut() {
+        for contact in self.by_member.values_mut() {
             contact.silent_ticks += 1;
             contact.unreported_ticks = contact.unreported_ticks.map(|ticks| ticks + 1);
             contact.snapshot_pause = contact.snapshot_pause.saturating_sub(1);
@@ -102,17 +102,17 @@ impl Peers {
     }
 
     pub(super) fn note_distances(&mut self, distance_of: impl Fn(u64) -> Duration) {
-        for (id, contact) in &mut self.contacts {
+        for (id, contact) in &mut self.by_member {
             contact.distance = distance_of(*id);
         }
     }
 
     pub(super) fn others(&self) -> impl Iterator<Item = u64> + Clone {
-        self.contacts.keys().copied().filter(|id| *id != self.own)
+        self.by_member.keys().copied().filter(|id| *id != self.own)
     }
 
     pub(super) fn contact(&self, id: u64) -> Contact {
-        self.contacts.get(&id).copied().unwrap_or_default()
+        self.by_member.get(&id).copied().unwrap_or_default()
     }
 
     /// The last health that a peer has reported. If it has reported none, no flag is set.
@@ -148,7 +148,7 @@ impl Peers {
 
     /// Records a message. Returns true for a heartbeat, and for a heartbeat response that the sender's raft thread has made.
     pub(super) fn note_received(&mut self, message: &Message, now: Now) -> bool {
-        let Some(contact) = self.contacts.get_mut(&message.from()) else { return false };
+        let Some(contact) = self.by_member.get_mut(&message.from()) else { return false };
         contact.was_heard = true;
         contact.silent_ticks = 0;
         match message.r#type() {
@@ -187,13 +187,13 @@ impl Peers {
 
     /// A member has refused a connection, so its process has probably exited.
     pub(super) fn note_refused(&mut self, id: u64) {
-        if let Some(contact) = self.contacts.get_mut(&id) {
+        if let Some(contact) = self.by_member.get_mut(&id) {
             contact.unreported_ticks = None;
         }
     }
 
     pub(super) fn set_new(&mut self, id: u64, is_new: bool) {
-        if let Some(contact) = self.contacts.get_mut(&id) {
+        if let Some(contact) = self.by_member.get_mut(&id) {
             contact.is_new = is_new;
         }
     }
@@ -201,7 +201,7 @@ impl Peers {
     /// raft-rs would send the next snapshot at the next heartbeat, however often the transfer fails, so a failure begins a pause.
     /// Returns true once that pause is at its longest.
     pub(super) fn note_snapshot(&mut self, to: u64, has_failed: bool) -> bool {
-        let Some(contact) = self.contacts.get_mut(&to) else { return false };
+        let Some(contact) = self.by_member.get_mut(&to) else { return false };
         contact.follows_snapshot = !has_failed;
         if has_failed {
             contact.snapshot_failures = PAUSE_DOUBLINGS_MAX.min(contact.snapshot_failures + 1);
@@ -213,7 +213,7 @@ impl Peers {
     }
 
     pub(super) fn note_caught_up(&mut self, id: u64) {
-        if let Some(contact) = self.contacts.get_mut(&id) {
+        if let Some(contact) = self.by_member.get_mut(&id) {
             contact.follows_snapshot = false;
         }
     }
@@ -221,7 +221,7 @@ impl Peers {
     /// While raft-rs probes a log, it repeats the whole append at each heartbeat, which fills a slow link. So a probe has one
     /// entry, and its repetitions have none. If the probe was lost, the response to one of them lets the next probe through.
     pub(super) fn limit_probe(&mut self, append: &mut eraftpb::Message) {
-        if let Some(contact) = self.contacts.get_mut(&append.to)
+        if let Some(contact) = self.by_member.get_mut(&append.to)
             && Rule::SlowAppendIsNotResent.holds()
         {
             let is_repeated = contact.probe.replace(append.index) == Some(append.index);
@@ -259,8 +259,8 @@ mod tests {
     #[test]
     fn a_report_ages_faster_than_a_contact_and_a_repeated_one_is_only_a_contact() {
         let mut state = RaftState::leader();
-        let describe = |RaftState { peers, .. }: &RaftState| {
-            (peers.has_reported(2), peers.responds(2), peers.is_silent(2))
+        let describe = |RaftState { contacts, .. }: &RaftState| {
+            (contacts.has_reported(2), contacts.responds(2), contacts.is_silent(2))
         };
         assert_eq!(describe(&state), (false, false, false));
         state.hear(2, NodeHealth::good());
@@ -273,7 +273,7 @@ mod tests {
         state.pass(1);
         assert_eq!(describe(&state), (false, false, true));
         state.hear(2, NodeHealth::good());
-        state.peers.note_refused(2);
+        state.contacts.note_refused(2);
         assert_eq!(describe(&state), (false, true, false));
     }
 
@@ -281,23 +281,23 @@ mod tests {
     fn a_batch_is_accepted_once_and_a_rejected_one_never() {
         let mut state = RaftState::leader();
         state.hear(2, NodeHealth::good());
-        let peers = &mut state.peers;
+        let contacts = &mut state.contacts;
         let batch = |number| BatchId { term: 2, start: 1, number };
-        assert_eq!(peers.screen_batch(2, batch(1), false), None);
-        peers.note_accepted(2, batch(1));
-        assert_eq!(peers.screen_batch(2, batch(2), true), Some(LEADER_IS_BEHIND));
-        peers.reset_contacts();
-        let responses = [1, 2, 3].map(|number| peers.screen_batch(2, batch(number), false));
+        assert_eq!(contacts.screen_batch(2, batch(1), false), None);
+        contacts.note_accepted(2, batch(1));
+        assert_eq!(contacts.screen_batch(2, batch(2), true), Some(LEADER_IS_BEHIND));
+        contacts.reset_contacts();
+        let responses = [1, 2, 3].map(|number| contacts.screen_batch(2, batch(number), false));
         assert_eq!(responses, [Some(""), Some(LEADER_IS_BEHIND), None]);
     }
 
     #[test]
     fn the_pause_after_a_failed_snapshot_doubles_up_to_its_limit() {
-        let mut peers = RaftState::leader().peers;
-        let mut fail = || (peers.note_snapshot(2, true), peers.contact(2).snapshot_pause);
+        let mut contacts = RaftState::leader().contacts;
+        let mut fail = || (contacts.note_snapshot(2, true), contacts.contact(2).snapshot_pause);
         let pauses = [(); 6].map(|()| fail());
         assert_eq!(pauses, [(false, 2), (false, 4), (false, 8), (false, 16), (true, 32), (true, 32)]);
-        assert!(!peers.note_snapshot(2, false) && !peers.note_snapshot(2, true));
-        assert_eq!(peers.contact(2).snapshot_pause, 2);
+        assert!(!contacts.note_snapshot(2, false) && !contacts.note_snapshot(2, true));
+        assert_eq!(contacts.contact(2).snapshot_pause, 2);
     }
 }
