@@ -21,6 +21,9 @@ pub(super) enum Exception {
     /// A spread member whose shards get few writes does not learn that its own state machine is as slow as the others.
     /// That shows as soon as two writes in a row take longer than the margin.
     UnevenSlowApplies,
+    /// An outage gets a new record when it affects other groups. Two members may date that change, and each does so at its own
+    /// review. So the history can have a gap of up to one review, in which the shard took no write.
+    SeamOfOutages,
 }
 
 impl Exception {
@@ -33,6 +36,7 @@ impl Exception {
             Self::RareStalls => 40,
             Self::OverloadedUplinks => 260,
             Self::UnevenSlowApplies => 10,
+            Self::SeamOfOutages => 5,
         }
     }
 }

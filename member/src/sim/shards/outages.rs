@@ -16,7 +16,7 @@ use crate::group::history::observer::{Observer, REVIEW_TICKS};
 use crate::group::ports::Input;
 use crate::shards::root_group::RootGroup as _;
 use crate::sim::Broken;
-use crate::sim::counts::Counts;
+use crate::sim::counts::{Counts, Exception};
 use crate::sim::history::check;
 use crate::sim::late::Subject;
 use crate::sim::operator::begin;
@@ -112,7 +112,7 @@ fn outages_of(shard: u16, events: &[Event]) -> Vec<Range<u64>> {
     outages
 }
 
-/// An outage gets a new record when it affects other groups. Two members may date that change, and each does so at its own review.
+/// True between two records of one outage: see [`Exception::SeamOfOutages`].
 fn is_seam(outages: &[Range<u64>], time: u64) -> bool {
     let is_continued = |end: u64| outages.iter().any(|next| time < next.start && next.start <= end + STEP);
     outages.iter().any(|outage| outage.end <= time && is_continued(outage.end))
@@ -151,17 +151,22 @@ fn run(seed: u64, counts: &mut Counts) -> Result<(), Broken> {
 
     let events =
         lock(&world.machines[0].app.process.as_ref().ok_or("no member")?.history).after(0, usize::MAX);
+    let mut has_seam = false;
     for (shard, successes) in (0..).zip(&watch.successes) {
         let outages = outages_of(shard, &events);
         for time in (began..world.now - BLUR).step_by(STEP as usize) {
             let near = successes.iter().filter(|it| it.abs_diff(time) <= BLUR).count() as u64;
             let is_recorded = outages.iter().any(|outage| outage.contains(&time));
-            let is_right =
-                if is_recorded { near < 2 * BLUR / STEP } else { near > 0 || is_seam(&outages, time) };
-            check(is_right, || {
+            let is_right = if is_recorded { near < 2 * BLUR / STEP } else { near > 0 };
+            let is_excused = !is_right && !is_recorded && is_seam(&outages, time);
+            has_seam |= is_excused;
+            check(is_right || is_excused, || {
                 format!("shard {shard} has {near} writes near {time}, in {outages:?}: {events:#?}")
             })?;
         }
+    }
+    if has_seam {
+        world.counts.except(Exception::SeamOfOutages);
     }
     Ok(())
 }

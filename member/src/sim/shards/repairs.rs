@@ -151,7 +151,7 @@ fn the_right_state_serves_after_any_two_faults_and_their_cures() {
     assert_each_seed_passes(run);
 }
 
-/// Each rule with a seed that notices it. The unit tests of verdicts notice a further one.
+/// Each rule with a seed that notices it.
 const RULES: [(Rule, u64); 1] = [(Rule::CopyHasNoSay, 56)];
 
 #[test]

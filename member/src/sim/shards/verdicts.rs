@@ -9,6 +9,7 @@ use super::losses::{Death, Permit};
 use super::rows::MOVED;
 use super::run::Shape;
 use super::state::ShardList;
+use crate::Refusal;
 use crate::apply::checks::Verdict;
 use crate::apply::tally::{Ruling, Sample, doubted_sources, tally};
 use crate::disk::Dir as _;
@@ -22,9 +23,11 @@ use crate::sim::Broken;
 use crate::sim::counts::{Counts, Exception};
 use crate::sim::faults::End;
 use crate::sim::history::check;
-use crate::sim::sweeps::{assert_each_seed_passes, assert_rules_are_noticed, without_panic};
+use crate::sim::sweeps::{
+    assert_each_seed_passes, assert_rules_are_noticed, first_seeds, without, without_panic,
+};
 use crate::sim::world::{MS, SECOND};
-use crate::wire::ids::ReplicaId;
+use crate::wire::ids::{MemberId, ReplicaId};
 
 /// The longest wait for the first snapshot of an upheaval. A follower may need none.
 const STAGE_WAIT_MAX: u64 = 10 * SECOND;
@@ -60,16 +63,21 @@ pub(super) struct Verdicts {
     loss_is_unnoticed_until: u64,
 }
 
+fn healthy_cluster(seed: u64, shape: Shape, counts: &mut Counts) -> Result<World<'_>, Broken> {
+    Limits::SMALLEST.set();
+    let mut world = World::calm(seed, shape, 1, 1_024, counts);
+    world.call_interval = 400 * MS;
+    world.poll_until(World::is_healthy)?;
+    Ok(world)
+}
+
 fn run(seed: u64, counts: &mut Counts) -> Result<(), Broken> {
     without_panic(|| {
-        Limits::SMALLEST.set();
         let upheavals = [Upheaval::Transfer, Upheaval::LostDisk, Upheaval::Move, Upheaval::Recovery];
         let upheaval = upheavals[seed as usize / 2 % upheavals.len()];
         let is_spread = matches!(upheaval, Upheaval::Move | Upheaval::Recovery) || seed / 8 % 2 == 1;
         let shape = if is_spread { Shape::SPREAD } else { Shape::EVERYWHERE };
-        let mut world = World::calm(seed, shape, 1, 1_024, counts);
-        world.call_interval = 400 * MS;
-        world.poll_until(World::is_healthy)?;
+        let mut world = healthy_cluster(seed, shape, counts)?;
         world.plant_flaw()?;
         world.begin_upheaval(upheaval)?;
 
@@ -103,7 +111,10 @@ impl World<'_> {
         self.cluster.verdicts.are_flaws_hidden = self.random(4) > 0;
         // The first home is the preferred leader, and so the usual source.
         let rank = self.draw(&[0, 0, 1, 2]);
-        let wrong = self.homes_of(0)[rank];
+        self.plant_flaw_at(self.homes_of(0)[rank])
+    }
+
+    fn plant_flaw_at(&mut self, wrong: usize) -> Result<(), Broken> {
         self.print(format_args!("a flaw at {wrong}"));
         self.machines[wrong].app.differs = Some(0);
         while self.flaw_at(wrong) == Some(0) {
@@ -340,8 +351,77 @@ fn the_right_state_outlasts_any_verdict_and_choice() {
     assert_each_seed_passes(run);
 }
 
-/// Each rule with a seed that notices it. The unit tests of verdicts and the cases of [`differences`](super::differences) notice further
-/// ones.
+/// Runs a case that random seeds do not reach. In it the leader of the shard has a flaw that shows in no answer. Without the rule,
+/// the case must fail with the `harm`.
+#[track_caller]
+fn assert_needs(rule: Rule, harm: &str, shape: Shape, case: impl Fn(&mut World<'_>) -> Result<(), Broken>) {
+    let run = |seed| {
+        without_panic(|| {
+            let mut counts = Counts::default();
+            let mut world = healthy_cluster(seed, shape, &mut counts)?;
+            world.run_until_leaders_are_even()?;
+            world.cluster.verdicts.are_flaws_hidden = true;
+            world.plant_flaw_at(world.homes_of(0)[0])?;
+            case(&mut world)
+        })
+    };
+    for seed in first_seeds(4) {
+        assert_eq!(run(seed), Ok(()), "seed {seed}");
+        let result = without(rule, || run(seed));
+        assert!(result.as_ref().is_err_and(|broken| broken.contains(harm)), "seed {seed}: {result:?}");
+    }
+}
+
+/// The table has dropped the source of both copies, so neither can inherit a difference from it.
+#[test]
+fn a_copy_that_misses_a_check_does_not_replace_the_last_right_replica() {
+    assert_needs(Rule::CopyIsSuspected, "the right replica is rebuilt", Shape::SPREAD, |world| {
+        let [wrong, other, right] = world.homes_of(0)[..] else { return Err("not three replicas".into()) };
+        // Equal answers would make the copies count as originals. Their hashes leave the reports 30 s after the last write.
+        world.pause_clients()?;
+        world.run_for(30 * SECOND)?;
+        for at in [other, wrong] {
+            world.move_to_spare_member(at)?;
+            world.run_for(SECOND)?;
+            world.poll_until(World::is_healthy)?;
+        }
+        let copies = Vec::from_iter(world.homes_of(0).into_iter().filter(|at| world.flaw_at(*at) > Some(0)));
+        let [_, missed] = copies[..] else { return Err(format!("the flaw is at {copies:?}")) };
+        world.check_digests_without(Some(missed))?;
+
+        let url = world.url(right);
+        let answer = world
+            .call_until_answered(|world| world.call_at(right, |calls| calls.rebuild(0, url.clone(), None)))?;
+        check(answer.is_err(), || "the right replica is rebuilt from a wrong one".into())?;
+        check(answer == Err(Refusal::LeaderDiffers.into()), || format!("{answer:?}"))?;
+        world.follow_cures()
+    });
+}
+
+#[test]
+fn a_replica_whose_right_state_a_snapshot_replaces_during_the_call_is_not_chosen() {
+    assert_needs(Rule::ReplacedStateIsNotChosen, "a wrong state is chosen", Shape::EVERYWHERE, |world| {
+        let [_, right, behind] = world.homes_of(0)[..] else { return Err("not three replicas".into()) };
+        world.switch_off(behind);
+        world.run_for(20 * SECOND)?;
+        world.pause_clients()?;
+        world.network.shard_snapshot_time = SECOND;
+        world.switch_on(behind);
+        let id = MemberId(world.machines[behind].id.ok_or("no member")?);
+        world.run_until(|world| world.members().all(|(_, it)| it.cluster_view.reports.hears(id)))?;
+        check(world.flaw_at(behind) == Some(0), || "the snapshot is ahead of the call".into())?;
+
+        let url = world.url(behind);
+        let answer =
+            world.call_until_answered(|world| world.call_at(right, |calls| calls.choose(0, url.clone())))?;
+        check(world.flaw_at(behind) > Some(0), || "the call is ahead of the snapshot".into())?;
+        check(answer.is_err(), || "a wrong state is chosen".into())?;
+        check(answer == Err(Refusal::ReplicaIsBehind(url).into()), || format!("{answer:?}"))?;
+        world.follow_cures()
+    });
+}
+
+/// Each rule with a seed that notices it. The cases above and those of [`differences`](super::differences) notice further ones.
 const RULES: [(Rule, u64); 3] =
     [(Rule::CopyIsNoEvidence, 18), (Rule::SourceSharesDoubt, 650), (Rule::DoubtedReplicaIsKept, 6)];
 
