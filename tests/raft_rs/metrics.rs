@@ -148,8 +148,7 @@ fn many_groups_share_one_series_of_each_metric() {
         assert_eq!(value(&transport, "ticks_total"), Some(1.0));
         let families = transport.families();
         let own = families.iter().filter(|family| family.name.starts_with("raftring_member_"));
-        // The families of health, of the log and of snapshots have no sample until a member reports them.
-        let samples = own.map(|family| family.samples.len()).filter(|samples| *samples > 0);
+        let samples = own.map(|family| family.samples.len());
         assert_eq!(samples.collect::<Vec<_>>(), [1; 9]);
 
         (1..=26).for_each(|id| drop(members.remove(GroupId(id))));

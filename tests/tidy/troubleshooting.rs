@@ -9,7 +9,7 @@ const PAGE: &str = "docs/troubleshooting.md";
 const ALERTS: &str = "docs/alerts.yml";
 
 /// The public enums of the member that are no errors.
-const NO_ERRORS: [&str; 5] = ["Compression", "ClusterKind", "Cure", "Severity", "StartProgress"];
+const NO_ERRORS: [&str; 6] = ["Compression", "ClusterKind", "Cure", "Place", "Severity", "StartProgress"];
 
 /// Has a value of each variant of each error, which the tests of cures and of front ends go through.
 const SAMPLES: &str = "member/src/error_samples.rs";

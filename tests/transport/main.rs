@@ -27,6 +27,7 @@ mod lending;
 mod link_retries;
 mod links;
 mod loopback;
+mod metric_names;
 mod metrics;
 mod networks;
 mod pipeline;

@@ -8,13 +8,16 @@ use std::time::Duration;
 use crate::common::client::{Request, exchange};
 use crate::common::follower::{Follower, entry, message, start_leader};
 use crate::common::{Pair, app};
-use raftring::metrics::{FOREIGN_IDS_MAX, Metrics, Stage};
+use raftring::metrics::{Metrics, Stage};
 use raftring::proto::codec::message_size;
 use raftring::raftpb::{Message, MessageType};
 use raftring::{
     Cores, CoresConfig, Dialect, DropReason, Event, MemberId, RejectReason, Transport, metrics_of,
 };
 use raftring_testkit::{PATIENCE, wait_until};
+
+/// So many unknown ids get their own label values, as `docs/transport/limits.md` says.
+const FOREIGN_IDS_MAX: usize = 64;
 
 /// Parses the text into sample names with labels and their values.
 fn lines(text: &str) -> BTreeMap<String, f64> {

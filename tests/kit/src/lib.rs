@@ -8,12 +8,12 @@ mod archive;
 mod claim;
 mod cluster;
 mod ctl;
+pub mod json;
 mod log;
 mod modes;
 mod namespace;
 mod process;
 pub mod release;
-pub mod released_json;
 // The unit tests in the package of raftring include this file too, and a package cannot have files of another one.
 #[path = "../../common/skip.rs"]
 mod skip;

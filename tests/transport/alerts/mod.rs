@@ -1,4 +1,4 @@
-//! `docs/alerts.yml` and `docs/dashboard.json`: their queries are valid, and name only what a transport exports.
+//! `docs/alerts.yml` and `docs/dashboard.json`: their queries are valid, and name only what a transport or a member exports.
 
 use std::io::ErrorKind;
 use std::path::Path;
@@ -12,6 +12,20 @@ use crate::common::Pair;
 
 const ALERTS: &str = include_str!("../../../docs/alerts.yml");
 const DASHBOARD: &str = include_str!("../../../docs/dashboard.json");
+
+/// The metrics that `raftring-member` adds. Its tests compare this list with a running member.
+const MEMBER_METRICS: &str = include_str!("../../../member/tests/member/metric_names.txt");
+
+fn exported_families() -> Families {
+    let mut families = Pair::start().one.transport().families();
+    for line in MEMBER_METRICS.lines() {
+        let words = Vec::from_iter(line.split(' ')).leak();
+        let mut kinds = [Kind::Counter, Kind::Gauge, Kind::Histogram].into_iter();
+        let kind = kinds.find(|kind| kind.name() == words[1]).expect("a type");
+        families.begin(kind, words[0], &words[2..], "");
+    }
+    families
+}
 
 /// The text after each `start`, up to the next `end`.
 fn between<'a>(text: &'a str, start: &'a str, end: &'a str) -> impl Iterator<Item = &'a str> {
@@ -81,7 +95,7 @@ fn dashboard_rules() -> String {
 
 #[test]
 fn alerts_and_dashboard_name_only_metrics_labels_and_reasons_that_are_exported() {
-    let families = Pair::start().one.transport().families();
+    let families = exported_families();
     let wrong =
         r#"raftring_stage_seconds + raftring_dropped_messages_total{From="1", Reason=~"paused|full"}"#;
     assert_eq!(unknown_names(wrong, &families), ["raftring_stage_seconds", "From", "full"]);

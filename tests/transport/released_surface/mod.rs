@@ -10,7 +10,6 @@
 //! | `messages.rs` | `raftpb` and ids |
 //! | `protocol.rs` | peer URLs, handshake, codecs and stream machines, used without a runtime |
 //! | `cluster.rs` | members over loopback: messages, snapshots, routes, faults, statistics |
-//! | `metrics.rs`, `metric_names.txt` | names, types and labels of metrics |
 //! | `engine.rs` | the feature `raft-rs` |
 //! | `engine_links.rs` | the hello and the frames of an engine's own messages, as bytes on a socket |
 //! | `credits.rs`, `closing.rs`, `compression.rs` | what 0.7.0 has added to links and snapshots, as bytes on a socket |
@@ -31,7 +30,6 @@ mod engine_links;
 mod events;
 mod host;
 mod messages;
-mod metrics;
 mod protocol;
 mod settings;
 mod values;
