@@ -20,9 +20,7 @@ use crate::runtime::message::CoreShared;
 use crate::runtime::stats::CoreStats;
 use crate::runtime::stop::StopHandle;
 use crate::runtime::thread;
-#[doc(hidden)]
-pub use crate::sync::*;
-use crate::sync::{CpuUsers, Mutex, available_cpus_from_here};
+use crate::sync::{CpuUsers, Mutex, PinError, QueueBudget, Spin, available_cpus, available_cpus_from_here};
 use crate::transfer::Snapshots;
 
 /// More operations than a core starts in one loop iteration, unless hundreds of connections become ready at

@@ -6,7 +6,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use sha1::{Digest, Sha1};
+use sha1_smol::Sha1;
 
 /// The id of a raft member. 0 is not a valid id. Displayed in hexadecimal, as in etcd.
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
@@ -69,7 +69,7 @@ macro_rules! hex_id {
             /// Derives an id from any text, such as a name or an address. The result is the same in every release.
             #[must_use]
             pub fn from_name(name: &str) -> Self {
-                Self(first_eight(Sha1::digest(name)).max(1))
+                Self(short_hash(name).max(1))
             }
         }
 
@@ -97,7 +97,7 @@ impl MemberId {
         let mut sorted: Vec<&str> = urls.iter().map(AsRef::as_ref).collect();
         sorted.sort_unstable();
         let time = added_at_unix_s.map(|time| time.to_string());
-        Self(first_eight(Sha1::digest(format!("{}{token}{}", sorted.concat(), time.unwrap_or_default()))))
+        Self(short_hash(format!("{}{token}{}", sorted.concat(), time.unwrap_or_default())))
     }
 }
 
@@ -110,7 +110,7 @@ impl ClusterId {
         let mut sorted = initial_members.to_vec();
         sorted.sort_unstable();
         let ids: Vec<u8> = sorted.iter().flat_map(|id| id.0.to_be_bytes()).collect();
-        Self(first_eight(Sha1::digest(ids)))
+        Self(short_hash(ids))
     }
 }
 
@@ -122,8 +122,9 @@ pub(crate) fn in_order<T>(map: &rustc_hash::FxHashMap<MemberId, T>) -> impl Iter
     ids.into_iter().map(|id| (id, &map[&id]))
 }
 
-fn first_eight(hash: impl Into<[u8; 20]>) -> u64 {
-    let [a, b, c, d, e, f, g, h, ..] = hash.into();
+/// The first eight bytes of the SHA-1.
+fn short_hash(bytes: impl AsRef<[u8]>) -> u64 {
+    let [a, b, c, d, e, f, g, h, ..] = Sha1::from(bytes).digest().bytes();
     u64::from_be_bytes([a, b, c, d, e, f, g, h])
 }
 

@@ -32,9 +32,8 @@ use loom::thread::{self, JoinHandle};
 use crate::buf::Pool;
 use crate::primitives::atomic::Weakness::{NoFence, Torn};
 use crate::primitives::atomic::{AtomicBool, Ordering, Weakness, weakened};
-use crate::sync::{
-    Doorbell, Mailbox, OwnerLock, QueueBudget, QueueLimits, SHARED_BYTES_MIN, SendQueue, WakeTimer,
-};
+use crate::sync::queue_budget::SHARED_BYTES_MIN;
+use crate::sync::{Doorbell, Mailbox, OwnerLock, QueueBudget, QueueLimits, SendQueue, WakeTimer};
 
 /// How a model deviates from the real code.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

@@ -1,5 +1,4 @@
 //! Atomics and locks: from the standard library, or from loom in the models of `src/models.rs`.
-#![cfg_attr(not(feature = "io"), allow(dead_code, unused_imports, reason = "few are used then"))]
 
 use std::sync::{PoisonError, RwLockReadGuard, RwLockWriteGuard, TryLockError};
 

@@ -3,11 +3,10 @@
 
 mod class;
 mod message;
-mod priority;
+pub(crate) mod priority;
 mod types;
 
 pub use class::{ClassCounts, MessageClass};
 pub use message::fan_out;
-#[doc(hidden)]
-pub use priority::Priority;
+pub(crate) use priority::Priority;
 pub use types::*;

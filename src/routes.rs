@@ -89,13 +89,13 @@ pub enum BadAnswer {
     /// The value of the header is not visible ASCII and spaces. A line feed would begin another header.
     #[error("the value of {0} must be one line of visible ASCII and spaces")]
     HeaderValue(String),
-    /// There are more than [`ANSWER_HEADERS_MAX`] headers.
+    /// There are more than 32 headers.
     #[error("a response has at most {ANSWER_HEADERS_MAX} headers")]
     TooManyHeaders,
 }
 
 /// The limit for headers of one [`Answer`], the same as for a request.
-pub const ANSWER_HEADERS_MAX: usize = 32;
+const ANSWER_HEADERS_MAX: usize = 32;
 
 /// Headers that the transport sets.
 const OWN_HEADERS: [&str; 7] =

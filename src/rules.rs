@@ -2,11 +2,8 @@
 //!
 //! Without the feature `test-support`, `Rule::holds` is the constant `true`, so a reader of the product can skip each such condition.
 
-#![cfg_attr(not(feature = "io"), allow(dead_code, reason = "only the transport sends and delivers"))]
-
 /// One rule, which is named where the code follows it.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-#[cfg_attr(not(feature = "test-support"), allow(unreachable_pub, reason = "only the simulator names a rule"))]
 pub enum Rule {
     /// A sender refuses a message that its receiver would discard for its type or form.
     FormIsChecked,
@@ -61,6 +58,8 @@ pub enum Rule {
     /// The core reads a link that an engine leaves unread.
     CoreReadsForAbsentEngine,
 
+    /// The time for which a core has paused does not count as a silence of its peers.
+    PauseIsNoSilence,
     /// A member that reads one of etcd's streams offers a link again.
     StreamRetriesLink,
     /// A link is closed only when its peer has confirmed all messages, or after a bound.

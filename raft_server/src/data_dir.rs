@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
-use raftring::private_files;
+use raftring::internals::private_files;
 use rustix::fs::Mode;
 use rustix::process::umask;
 

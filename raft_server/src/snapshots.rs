@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, anyhow, ensure};
 use fs_err::{self as fs, File};
 use raftring::raftpb::Message;
-use raftring::snapshot::{FileSource, SnapshotFolder};
+use raftring::{FileSource, SnapshotFolder};
 use rustix::fs::fstatvfs;
 
 use crate::state::State;

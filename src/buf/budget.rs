@@ -10,47 +10,47 @@ const CONNECTION_BYTES_MAX: usize = 64 << 20;
 const PROCESS_BYTES_MAX: usize = 256 << 20;
 
 /// The budget for streams.
-pub static STREAMED: Budget = Budget::new();
+pub(crate) static STREAMED: Budget = Budget::new();
 
 /// The budget for posted messages. It is separate, so that unknown senders cannot exhaust the budget of streams.
-pub static POSTED: Budget = Budget::new();
+pub(crate) static POSTED: Budget = Budget::new();
 
 /// Memory for partial frames beyond the pooled blocks, counted for the whole process.
 #[derive(Debug)]
-pub struct Budget {
+pub(crate) struct Budget {
     bytes: AtomicUsize,
     large_frame: AtomicBool,
 }
 
 /// The budget is exhausted: a stream asks again later, and a POST is refused.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub struct NoRoom;
+pub(crate) struct NoRoom;
 
 /// One connection's share of the budget, which is released on drop.
 ///
 /// A frame that does not fit into the common budget needs the one large-frame slot, which admits any legal size. The stream that
 /// has the slot always finishes, so streams that wait for room cannot deadlock.
 #[derive(Debug)]
-pub struct Share {
+pub(crate) struct Share {
     of: &'static Budget,
     bytes: usize,
     large_frame: bool,
 }
 
 impl Budget {
-    pub const fn new() -> Self {
+    pub(crate) const fn new() -> Self {
         Self { bytes: AtomicUsize::new(0), large_frame: AtomicBool::new(false) }
     }
 }
 
 impl Share {
     /// An empty share of this budget.
-    pub const fn of(budget: &'static Budget) -> Self {
+    pub(crate) const fn of(budget: &'static Budget) -> Self {
         Self { of: budget, bytes: 0, large_frame: false }
     }
 
     /// Resizes the share to `bytes`.
-    pub fn resize(&mut self, bytes: usize) -> Result<(), NoRoom> {
+    pub(crate) fn resize(&mut self, bytes: usize) -> Result<(), NoRoom> {
         if self.resize_without_slot(bytes).is_ok() {
             return Ok(());
         }
@@ -75,13 +75,13 @@ impl Share {
     }
 
     /// True if the share holds nothing.
-    pub const fn is_empty(&self) -> bool {
+    pub(crate) const fn is_empty(&self) -> bool {
         self.bytes == 0 && !self.large_frame
     }
 
     /// The size of the share; 0 while it has the large-frame slot.
     #[cfg(test)]
-    pub const fn bytes(&self) -> usize {
+    pub(crate) const fn bytes(&self) -> usize {
         self.bytes
     }
 

@@ -38,7 +38,7 @@ enum Segment {
 
 /// Reserved bytes in a [`Chain`], which [`Chain::patch`] fills in later.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub struct Mark {
+pub(crate) struct Mark {
     block: usize,
     at: usize,
 }
@@ -124,7 +124,7 @@ impl Chain {
     }
 
     /// Reserves `count` bytes that [`Chain::patch`] fills in later.
-    pub fn reserve(&mut self, pool: &Pool, busy: bool, count: usize) -> Mark {
+    pub(crate) fn reserve(&mut self, pool: &Pool, busy: bool, count: usize) -> Mark {
         self.spare(pool, busy, count);
         let mark = Mark { block: self.blocks.len(), at: self.tail.end };
         self.commit(count);
@@ -132,7 +132,7 @@ impl Chain {
     }
 
     /// Fills in what was reserved.
-    pub fn patch(&mut self, mark: Mark, bytes: &[u8]) {
+    pub(crate) fn patch(&mut self, mark: Mark, bytes: &[u8]) {
         let block = self.blocks.get_mut(mark.block).unwrap_or(&mut self.filling);
         block[mark.at..mark.at + bytes.len()].copy_from_slice(bytes);
     }

@@ -13,14 +13,13 @@ mod pool;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 pub(crate) use budget::Budget;
-#[doc(hidden)]
-pub use budget::{NoRoom, POSTED, STREAMED, Share};
-pub use chain::{Chain, Mark};
+pub(crate) use budget::{NoRoom, POSTED, STREAMED, Share};
+pub use chain::Chain;
+pub(crate) use chain::Mark;
 pub use pool::{BLOCK_BYTES, Block, Pool, PoolStats};
 
 /// Drops a value whose payloads belong to the application, and catches a panic in their destructors so that
 /// the caller can continue. The panic's message is still printed.
-#[doc(hidden)]
-pub fn drop_catching_panics<T>(value: T) {
+pub(crate) fn drop_catching_panics<T>(value: T) {
     let _ = catch_unwind(AssertUnwindSafe(|| drop(value)));
 }

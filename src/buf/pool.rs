@@ -145,12 +145,6 @@ impl Pool {
         Block { bytes: block, home: Some(Arc::clone(&self.home)) }
     }
 
-    #[doc(hidden)]
-    #[deprecated = "renamed to `free_unused`"]
-    pub fn rest(&self) {
-        self.free_unused();
-    }
-
     /// Frees some of the blocks that were idle for a while. Call it regularly.
     pub fn free_unused(&self) {
         if (self.home.calls.fetch_add(1, Ordering::Relaxed) + 1).is_multiple_of(CALLS) {

@@ -28,7 +28,7 @@ use crate::proto::probe::{RoundTripper, Warning};
 use crate::proto::snapshot::{NoSlot, SinkFailure, SizeMismatch};
 use crate::proto::stream::ReadError;
 use crate::raftpb::MessageClass;
-use crate::sync::Refused;
+use crate::sync::ExceededLimit;
 use crate::tls::{TlsError, TlsFileError};
 
 /// The direction in which a stream carries messages, as seen from this member.
@@ -45,7 +45,7 @@ pub enum Direction {
 #[non_exhaustive]
 pub enum DropReason {
     /// The peer's queue was full, or the limit for all queues of the process was reached.
-    LaneFull(Refused),
+    LaneFull(ExceededLimit),
     /// The message was to be sent by `POST /raft`, and the connect failed or no acknowledgement arrived.
     PostFailed,
     /// The stream was lost while the messages were queued or being written.
@@ -83,27 +83,11 @@ pub enum DropReason {
 }
 
 impl DropReason {
-    /// The reasons that release 0.5.0 has. [`DropReason::EVERY`] has all.
-    pub const ALL: [Self; 12] = [
-        Self::LaneFull(Refused::Messages),
-        Self::LaneFull(Refused::Bytes),
-        Self::LaneFull(Refused::Process),
-        Self::PostFailed,
-        Self::StreamLost,
-        Self::Paused,
-        Self::TooLarge,
-        Self::UnknownPeer,
-        Self::Stopped,
-        Self::Superseded,
-        Self::Injected,
-        Self::NoGroups,
-    ];
-
-    /// All reasons, beginning with [`DropReason::ALL`]. Later releases may add more.
-    pub const EVERY: &[Self] = &[
-        Self::LaneFull(Refused::Messages),
-        Self::LaneFull(Refused::Bytes),
-        Self::LaneFull(Refused::Process),
+    /// All reasons. Later releases may add more.
+    pub const ALL: &[Self] = &[
+        Self::LaneFull(ExceededLimit::Messages),
+        Self::LaneFull(ExceededLimit::Bytes),
+        Self::LaneFull(ExceededLimit::Process),
         Self::PostFailed,
         Self::StreamLost,
         Self::Paused,
@@ -132,12 +116,14 @@ impl DropReason {
         matches!(self, Self::ReservedType | Self::WrongFrom | Self::GapInEntries | Self::LacksEntry)
     }
 
-    /// The index in [`DropReason::EVERY`], the name, and the explanation in a log.
+    /// The index in [`DropReason::ALL`], the name, and the explanation in a log.
     const fn row(self) -> (usize, &'static str, &'static str) {
         match self {
-            Self::LaneFull(Refused::Messages) => (0, "lane_messages", "its queue is full"),
-            Self::LaneFull(Refused::Bytes) => (1, "lane_bytes", "its queue is full"),
-            Self::LaneFull(Refused::Process) => (2, "process_bytes", "the queues of all transports are full"),
+            Self::LaneFull(ExceededLimit::Messages) => (0, "lane_messages", "its queue is full"),
+            Self::LaneFull(ExceededLimit::Bytes) => (1, "lane_bytes", "its queue is full"),
+            Self::LaneFull(ExceededLimit::Process) => {
+                (2, "process_bytes", "the queues of all transports are full")
+            }
             Self::PostFailed => (3, "post_failed", "no acknowledgement arrived"),
             Self::StreamLost => (4, "stream_lost", "the stream closed"),
             Self::Paused => (5, "paused", "the peer is paused"),
@@ -360,6 +346,14 @@ pub enum SnapshotError {
     /// The peer refused the snapshot; the text is from its response.
     #[error("{0}")]
     Refused(String),
+    /// The receiver's [sink](crate::SnapshotSink) has failed.
+    #[error("{text}")]
+    SinkFailed {
+        /// The step that has failed, with the sink's error.
+        failure: SinkFailure,
+        /// The peer's response, escaped for logs.
+        text: String,
+    },
     /// The application cancelled the transfer.
     #[error("the transfer was cancelled")]
     Cancelled,
@@ -372,12 +366,11 @@ pub enum SnapshotError {
 }
 
 impl SnapshotError {
-    /// The error of the receiver's [sink](crate::SnapshotSink), if that is why the snapshot was
-    /// [refused](Self::Refused).
+    /// The failure of the receiver's sink, if this is [`SnapshotError::SinkFailed`].
     #[must_use]
     pub fn sink_failure(&self) -> Option<SinkFailure> {
-        let Self::Refused(text) = self else { return None };
-        SinkFailure::of_text(text)
+        let Self::SinkFailed { failure, .. } = self else { return None };
+        Some(failure.clone())
     }
 }
 
@@ -585,10 +578,9 @@ mod tests {
 
     #[test]
     fn reasons_have_unique_indices_and_names() {
-        assert!(DropReason::EVERY.starts_with(&DropReason::ALL));
-        for (place, reason) in DropReason::EVERY.iter().enumerate() {
+        for (place, reason) in DropReason::ALL.iter().enumerate() {
             assert_eq!(reason.index(), place);
-            assert!(DropReason::EVERY[..place].iter().all(|other| other.name() != reason.name()));
+            assert!(DropReason::ALL[..place].iter().all(|other| other.name() != reason.name()));
         }
         for (place, reason) in RejectReason::ALL.into_iter().enumerate() {
             assert_eq!(reason.index(), place);

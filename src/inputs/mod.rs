@@ -20,7 +20,6 @@ pub(crate) mod task;
 mod thread;
 
 use std::net::IpAddr;
-use std::sync::mpsc::TryRecvError;
 
 use bytes::Bytes;
 
@@ -91,9 +90,6 @@ pub enum Input<T = ()> {
     },
     /// What an [`InputSender`] has sent.
     Local(T),
-    /// `receive` and `try_receive` return this for ever where `recv` returns `None`.
-    #[doc(hidden)]
-    Stopped,
     /// What a process has sent with [`ask`](crate::ask). It need not be a member, and only TLS keeps strangers out.
     Question {
         /// The address from which it has connected.
@@ -131,30 +127,4 @@ pub enum Input<T = ()> {
         /// The address of the process that is refused.
         second: String,
     },
-}
-
-impl<T> Input<T> {
-    /// Programs that call `receive` or `try_receive` do not expect these inputs, so those calls skip them.
-    const fn needs_recv(&self) -> bool {
-        matches!(
-            self,
-            Self::Question { .. }
-                | Self::Unreachable { .. }
-                | Self::Restarted { .. }
-                | Self::Removed { .. }
-                | Self::DuplicateId { .. }
-        )
-    }
-}
-
-/// What `try_receive` returns, given `try_recv`.
-fn try_receive<T>(mut try_recv: impl FnMut() -> Result<Input<T>, TryRecvError>) -> Option<Input<T>> {
-    loop {
-        match try_recv() {
-            Ok(input) if input.needs_recv() => {}
-            Ok(input) => return Some(input),
-            Err(TryRecvError::Empty) => return None,
-            Err(TryRecvError::Disconnected) => return Some(Input::Stopped),
-        }
-    }
 }

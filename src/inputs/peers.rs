@@ -9,8 +9,8 @@ use std::{fmt, ptr};
 
 use bytes::Bytes;
 
-use crate::data_path::peer::PeerShared;
 use crate::data_path::send::SendCall;
+use crate::data_path::shared::peer::PeerShared;
 use crate::engine::SendError;
 use crate::error::PeerError;
 use crate::id::MemberId;

@@ -133,26 +133,6 @@ impl<T> Inputs<T> {
         self.ready.try_next()
     }
 
-    /// The predecessor of [`Inputs::recv_deadline`]. It returns `None` for a timeout, and `Input::Stopped` after a stop.
-    #[doc(hidden)]
-    pub fn receive(&mut self, deadline: impl Into<Option<Instant>>) -> Option<Input<T>> {
-        let deadline = deadline.into();
-        loop {
-            match self.recv_until(deadline) {
-                Ok(input) if input.needs_recv() => self.has_timed_out = true,
-                Ok(input) => return Some(input),
-                Err(RecvTimeoutError::Timeout) => return None,
-                Err(RecvTimeoutError::Disconnected) => return Some(Input::Stopped),
-            }
-        }
-    }
-
-    /// The predecessor of [`Inputs::try_recv`].
-    #[doc(hidden)]
-    pub fn try_receive(&mut self) -> Option<Input<T>> {
-        super::try_receive(|| self.try_recv())
-    }
-
     #[inline]
     fn recv_until(&mut self, deadline: Option<Instant>) -> Result<Input<T>, RecvTimeoutError> {
         if !self.wait_until(deadline) {

@@ -78,7 +78,6 @@ peer_metrics! {
         "etcd_network_snapshot_send_total_duration_seconds" ["To"] "Time to send a snapshot.";
     snapshot_receive_success: Counter = Counter::new(),
         "etcd_network_snapshot_receive_success" ["From"] "Snapshots received.";
-    /// See also `Metrics::unknown_sender`.
     snapshot_receive_failures: Counter = Counter::new(),
         "etcd_network_snapshot_receive_failures" ["From"] "Incoming snapshots that failed.";
     snapshot_receive_inflights: Gauge = Gauge::new(),
@@ -100,66 +99,43 @@ impl Default for PeerMetrics {
     }
 }
 
-/// A counter for each reason and class.
-#[derive(Debug)]
-pub struct ByReason<const REASONS: usize> {
-    first: [ByClass; REASONS],
-    /// The counters of the reasons that release 0.5.0 lacks. Most members never need them.
-    later: OnceLock<Box<[ByClass; LATER_REASONS]>>,
-}
+/// A counter for each reason and class. They are allocated at the first count, because most members never need them.
+#[derive(Debug, Default)]
+pub struct ByReason<const REASONS: usize>(OnceLock<Box<[ByClass; REASONS]>>);
 
 type ByClass = [Counter; MessageClass::ALL.len()];
 
-const LATER_REASONS: usize = DropReason::EVERY.len() - DropReason::ALL.len();
-
-const fn at_zero<const REASONS: usize>() -> [ByClass; REASONS] {
-    [const { [const { Counter::new() }; MessageClass::ALL.len()] }; REASONS]
-}
-
-fn above_zero<'a>(
-    rows: impl Iterator<Item = &'a ByClass>,
-) -> impl Iterator<Item = (usize, MessageClass, u64)> {
-    rows.enumerate().flat_map(|(reason, classes)| {
-        let counts = MessageClass::ALL.into_iter().zip(classes);
-        counts.map(move |(class, count)| (reason, class, count.get())).filter(|(.., count)| *count > 0)
-    })
-}
-
 /// Counts of messages to a member that were dropped.
-pub type Dropped = ByReason<{ DropReason::ALL.len() }>;
+pub(crate) type Dropped = ByReason<{ DropReason::ALL.len() }>;
 
 /// Counts of messages from a member that were not passed to the application.
-pub type Rejected = ByReason<{ RejectReason::ALL.len() }>;
+pub(crate) type Rejected = ByReason<{ RejectReason::ALL.len() }>;
 
 impl<const REASONS: usize> ByReason<REASONS> {
     /// Creates counters at zero.
     pub const fn new() -> Self {
-        Self { first: at_zero(), later: OnceLock::new() }
+        Self(OnceLock::new())
     }
 
     /// Iterates over the counters that are not zero: the index of the reason in its list `ALL`, the class, and the count.
     pub fn each(&self) -> impl Iterator<Item = (usize, MessageClass, u64)> {
-        above_zero(self.first.iter())
+        let rows = self.0.get().into_iter().flat_map(|rows| rows.iter());
+        rows.enumerate().flat_map(|(reason, classes)| {
+            let counts = MessageClass::ALL.into_iter().zip(classes);
+            counts.map(move |(class, count)| (reason, class, count.get())).filter(|(.., count)| *count > 0)
+        })
     }
 
     fn add(&self, reason: usize, class: MessageClass, messages: usize) {
-        let later = || &self.later.get_or_init(|| Box::new(at_zero()))[reason - REASONS];
-        self.first.get(reason).unwrap_or_else(later)[class.index()].add(messages as u64);
-    }
-}
-
-impl<const REASONS: usize> Default for ByReason<REASONS> {
-    fn default() -> Self {
-        Self::new()
+        let at_zero = || Box::new([const { [const { Counter::new() }; MessageClass::ALL.len()] }; REASONS]);
+        self.0.get_or_init(at_zero)[reason][class.index()].add(messages as u64);
     }
 }
 
 impl Dropped {
-    /// Like [`ByReason::each`], for [every](DropReason::EVERY) reason.
+    /// Like [`ByReason::each`], with the reasons themselves.
     pub fn counts(&self) -> impl Iterator<Item = (DropReason, MessageClass, u64)> {
-        let later = self.later.get().into_iter().flat_map(|rows| rows.iter());
-        above_zero(self.first.iter().chain(later))
-            .map(|(reason, class, count)| (DropReason::EVERY[reason], class, count))
+        self.each().map(|(reason, class, count)| (DropReason::ALL[reason], class, count))
     }
 
     /// Counts dropped messages.

@@ -84,7 +84,7 @@ impl Metrics {
 
     /// Returns the metrics of an id that may be unknown. It takes a lock, so keep the result instead of calling this
     /// for each message.
-    pub fn of(&self, id: MemberId) -> Arc<PeerMetrics> {
+    pub(crate) fn of(&self, id: MemberId) -> Arc<PeerMetrics> {
         if id == MemberId(0) {
             return Arc::clone(&self.id_zero);
         }
@@ -95,7 +95,7 @@ impl Metrics {
     }
 
     /// Returns the metrics of a member that the application has added.
-    pub fn of_member(&self, id: MemberId) -> Arc<PeerMetrics> {
+    pub(crate) fn of_member(&self, id: MemberId) -> Arc<PeerMetrics> {
         self.add(id, true)
     }
 
@@ -144,13 +144,13 @@ impl Metrics {
 
     /// Returns the metrics of request bodies that are not valid messages, with the label `address`. etcd has a label
     /// value for each address and port instead.
-    pub const fn address(&self) -> &Arc<PeerMetrics> {
+    pub(crate) const fn address(&self) -> &Arc<PeerMetrics> {
         &self.address
     }
 
     /// Returns the metrics of snapshots that were refused before their sender was known, with etcd's label
     /// `UNKNOWN_SNAPSHOT_SENDER`.
-    pub const fn unknown_sender(&self) -> &Arc<PeerMetrics> {
+    pub(crate) const fn unknown_sender(&self) -> &Arc<PeerMetrics> {
         &self.unknown_sender
     }
 

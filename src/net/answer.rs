@@ -9,7 +9,7 @@ use super::conn::Conn;
 use super::deadlines::DeadlineGuard;
 use super::head::NoHead;
 use crate::event::DialError;
-use crate::proto::handshake::start::{field_of, start_of};
+use crate::proto::handshake::start::start_of;
 use crate::proto::http::body::{BodyDecoder, BodyState, Marks};
 use crate::proto::http::head::{Framing, HeadError, HeadSearch, LinkAnswer, ResponseHead};
 use crate::runtime::clock;
@@ -81,10 +81,6 @@ impl Answer {
     /// The process that has responded, if the response names it.
     pub(crate) fn start(&self) -> Option<u64> {
         start_of(HeadSearch::response().find(&self.head).ok()??)
-    }
-
-    pub(crate) fn field(&self, name: &str) -> Option<&str> {
-        field_of(&self.head, name)
     }
 
     pub(crate) fn rest(&self) -> &[u8] {

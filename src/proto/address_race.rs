@@ -13,7 +13,7 @@ const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 
 /// The attempts to connect to one name. The caller makes them and reports failures.
 #[derive(Clone, Debug)]
-pub struct AddressRace {
+pub(crate) struct AddressRace {
     untried: VecDeque<SocketAddr>,
     /// Retried while other attempts are in progress, because a restarting member refuses connections for a
     /// moment.
@@ -26,7 +26,7 @@ pub struct AddressRace {
 impl AddressRace {
     /// A race that ends after `timeout`. `addresses` are in the system's order; the address that worked last
     /// is tried first.
-    pub fn new(
+    pub(crate) fn new(
         addresses: &[SocketAddr],
         worked_last: Option<SocketAddr>,
         now: Instant,
@@ -39,7 +39,7 @@ impl AddressRace {
     }
 
     /// The next address to connect to, if an attempt is due.
-    pub fn poll_attempt(&mut self, now: Instant) -> Option<SocketAddr> {
+    pub(crate) fn poll_attempt(&mut self, now: Instant) -> Option<SocketAddr> {
         if self.next_attempt_at().is_none_or(|at| now < at) {
             return None;
         }
@@ -50,13 +50,13 @@ impl AddressRace {
     }
 
     /// When the next attempt is due if none fails earlier; `None` if there is no address left.
-    pub fn next_attempt_at(&self) -> Option<Instant> {
+    pub(crate) fn next_attempt_at(&self) -> Option<Instant> {
         let has_next = !self.untried.is_empty() || (self.under_way > 0 && !self.failed.is_empty());
         has_next.then_some(self.next_at)
     }
 
     /// The attempt to connect to `address` failed: the next untried address is due at once.
-    pub fn handle_failure(&mut self, address: SocketAddr, now: Instant) {
+    pub(crate) fn handle_failure(&mut self, address: SocketAddr, now: Instant) {
         self.under_way = self.under_way.saturating_sub(1);
         self.failed.push_back(address);
         self.next_at = if self.untried.is_empty() { now + self.delay } else { now };

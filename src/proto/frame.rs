@@ -17,7 +17,7 @@ use crate::raftpb::{ClassCounts, Message, MessageClass, Priority};
 
 /// One message of any kind. Only a link carries the last three.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Frame {
+pub(crate) enum Frame {
     /// A message between the members' own Raft.
     Raft(Message),
     /// A message between two replicas of a Raft group.
@@ -29,7 +29,7 @@ pub enum Frame {
 
 /// A borrowed [`Frame`]. Most messages are encoded from the caller's memory, and never become an owned one.
 #[derive(Clone, Copy, Debug)]
-pub enum FrameRef<'a> {
+pub(crate) enum FrameRef<'a> {
     Raft(&'a Message),
     Group(GroupId, &'a Message),
     Bytes(StreamKind, &'a Bytes),
@@ -38,17 +38,17 @@ pub enum FrameRef<'a> {
 
 /// A request, or the answer to one.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Rpc {
-    pub part: Part,
+pub(crate) struct Rpc {
+    pub(crate) part: Part,
     /// An answer takes the same stream as its request.
-    pub kind: StreamKind,
+    pub(crate) kind: StreamKind,
     /// The number that the requester has given the request.
-    pub number: u64,
-    pub body: Bytes,
+    pub(crate) number: u64,
+    pub(crate) body: Bytes,
 }
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Part {
+pub(crate) enum Part {
     /// The body needs a response.
     Request,
     Response,
@@ -58,7 +58,7 @@ pub enum Part {
 
 impl Frame {
     #[inline]
-    pub const fn view(&self) -> FrameRef<'_> {
+    pub(crate) const fn view(&self) -> FrameRef<'_> {
         match self {
             Self::Raft(message) => FrameRef::Raft(message),
             Self::Group(group, message) => FrameRef::Group(*group, message),
@@ -67,12 +67,12 @@ impl Frame {
         }
     }
 
-    pub fn class(&self) -> MessageClass {
+    pub(crate) fn class(&self) -> MessageClass {
         self.view().class()
     }
 
     /// `POST /raft` carries no other kind.
-    pub fn into_raft(self) -> Option<Message> {
+    pub(crate) fn into_raft(self) -> Option<Message> {
         match self {
             Self::Raft(message) => Some(message),
             _ => None,
@@ -82,7 +82,7 @@ impl Frame {
 
 impl<'a> FrameRef<'a> {
     #[inline]
-    pub fn class(self) -> MessageClass {
+    pub(crate) fn class(self) -> MessageClass {
         match self {
             Self::Raft(message) | Self::Group(_, message) => message.class(),
             Self::Bytes(kind, _) => Priority::from(kind).into(),
@@ -91,7 +91,7 @@ impl<'a> FrameRef<'a> {
     }
 
     #[inline]
-    pub fn payload_bytes(self) -> usize {
+    pub(crate) fn payload_bytes(self) -> usize {
         match self {
             Self::Raft(message) | Self::Group(_, message) => message.payload_bytes(),
             Self::Bytes(_, body) | Self::Rpc(Rpc { body, .. }) => body.len(),
@@ -99,7 +99,7 @@ impl<'a> FrameRef<'a> {
     }
 
     /// The parts of variable size.
-    pub fn payloads(self) -> impl Iterator<Item = &'a Bytes> {
+    pub(crate) fn payloads(self) -> impl Iterator<Item = &'a Bytes> {
         let (message, body) = match self {
             Self::Raft(message) | Self::Group(_, message) => (Some(message), None),
             Self::Bytes(_, body) | Self::Rpc(Rpc { body, .. }) => (None, Some(body)),

@@ -10,7 +10,7 @@ use super::handshake::Refusal;
 use super::http::body::{BodyDecoder, BodyState};
 use super::http::head::Framing;
 use super::snapshot::Stall;
-use super::stream::Inbox;
+use super::stream::ReadBuffer;
 use crate::buf::{Block, POSTED, Pool, Share};
 
 /// Go's error for a body that ends within the expected data.
@@ -21,10 +21,10 @@ const STALLED: &str = "the sender has stalled";
 
 /// The body of one request, in memory that grows with the bytes received.
 #[derive(Debug)]
-pub struct IncomingBody {
+pub(crate) struct IncomingBody {
     framing: Framing,
     decoder: BodyDecoder,
-    inbox: Inbox,
+    read_buffer: ReadBuffer,
     /// Maximum time between two reads.
     read_timeout: Duration,
     read_at: Instant,
@@ -36,7 +36,7 @@ pub struct IncomingBody {
 impl IncomingBody {
     /// The body that follows a request head; `rest` is the data received with the head. Cut the connection at
     /// [`IncomingBody::deadline`]: after `read_timeout` without data, or `stall_timeout` without enough (see [`Stall`]).
-    pub fn new(
+    pub(crate) fn new(
         framing: Framing,
         rest: &[u8],
         read_timeout: Duration,
@@ -47,7 +47,7 @@ impl IncomingBody {
         Self {
             framing,
             decoder: BodyDecoder::new(framing),
-            inbox: Inbox::new(pool, rest, Share::of(&POSTED)),
+            read_buffer: ReadBuffer::new(pool, rest, Share::of(&POSTED)),
             read_timeout,
             read_at: now,
             stall: Stall::new(stall_timeout, now),
@@ -60,7 +60,7 @@ impl IncomingBody {
     /// # Errors
     /// [`Refusal::ReadMessage`] if the framing is invalid or the connection closed too early, or
     /// [`Refusal::MessageTooLarge`].
-    pub fn poll_whole(&mut self, bytes_max: usize) -> Result<Option<(Bytes, Vec<u8>)>, Refusal> {
+    pub(crate) fn poll_whole(&mut self, bytes_max: usize) -> Result<Option<(Bytes, Vec<u8>)>, Refusal> {
         let state = self.advance().map_err(|_| Refusal::ReadMessage)?;
         let declared = if let Framing::Length(length) = self.framing { length } else { bytes_max as u64 };
         if declared.max(self.payload().len() as u64) > bytes_max as u64 {
@@ -71,8 +71,8 @@ impl IncomingBody {
             return Ok(None);
         }
         // Copied first, because the message may take the block.
-        let rest = self.inbox.raw().to_vec();
-        Ok(Some((self.inbox.stabilise().body, rest)))
+        let rest = self.read_buffer.raw().to_vec();
+        Ok(Some((self.read_buffer.stabilise().body, rest)))
     }
 
     /// Removes the framing of what was received.
@@ -80,7 +80,7 @@ impl IncomingBody {
     /// # Errors
     /// Why no more payload can follow, although the body is not complete.
     pub(super) fn advance(&mut self) -> Result<BodyState, String> {
-        let (block, marks) = self.inbox.parts();
+        let (block, marks) = self.read_buffer.parts();
         match (self.decoder.advance(block, marks), self.cut) {
             (Ok(BodyState::Open), Some(cause)) => Err(cause.to_owned()),
             (state, _) => state.map_err(|error| error.to_string()),
@@ -89,35 +89,35 @@ impl IncomingBody {
 
     /// The payload that was received and not taken.
     pub(super) fn payload(&self) -> &[u8] {
-        self.inbox.body()
+        self.read_buffer.body()
     }
 
     /// Takes the first `count` bytes of the payload.
     pub(super) fn take(&mut self, count: usize) -> Bytes {
-        let stable = self.inbox.stabilise();
+        let stable = self.read_buffer.stabilise();
         let taken = stable.body.slice(..count);
-        self.inbox.consume(stable, count);
+        self.read_buffer.consume(stable, count);
         taken
     }
 
     /// Makes room for the next read, if `bytes` of payload are needed at once.
     pub(super) fn make_room(&mut self, bytes: usize) -> Result<(), Refusal> {
-        self.inbox.make_room(bytes, 0).map_err(|_| Refusal::Busy)
+        self.read_buffer.make_room(bytes, 0).map_err(|_| Refusal::Busy)
     }
 
-    pub fn lend(&mut self) -> (Block, Range<usize>) {
-        self.inbox.lend()
+    pub(crate) fn lend(&mut self) -> (Block, Range<usize>) {
+        self.read_buffer.lend()
     }
 
     /// A read completed; 0 means EOF.
-    pub fn handle_read(&mut self, block: Block, count: usize, now: Instant) {
+    pub(crate) fn handle_read(&mut self, block: Block, count: usize, now: Instant) {
         if count == 0 {
             let cause = if now >= self.deadline() { STALLED } else { UNEXPECTED_EOF };
             self.cut.get_or_insert(cause);
         }
         self.read_at = now;
         self.stall.handle_bytes(count, now);
-        self.inbox.restore(block, count);
+        self.read_buffer.restore(block, count);
     }
 
     /// The last read has brought so many bytes more than its size, by compression.
@@ -126,17 +126,17 @@ impl IncomingBody {
     }
 
     /// The time until `now` does not count as the sender's delay, because the file was written too slowly.
-    pub const fn handle_own_wait(&mut self, now: Instant) {
+    pub(crate) const fn handle_own_wait(&mut self, now: Instant) {
         self.read_at = now;
         self.stall.restart(now);
     }
 
-    pub fn deadline(&self) -> Instant {
+    pub(crate) fn deadline(&self) -> Instant {
         self.stall.deadline().min(self.read_at + self.read_timeout)
     }
 
     /// True if the connection closed: the sender may resume.
-    pub const fn is_cut(&self) -> bool {
+    pub(crate) const fn is_cut(&self) -> bool {
         self.cut.is_some()
     }
 }
@@ -227,7 +227,7 @@ mod tests {
         for _ in 0..250 {
             read(&mut body, 4_000, now);
             assert!(needs_more(&mut body));
-            sizes.insert(body.inbox.capacity());
+            sizes.insert(body.read_buffer.capacity());
         }
         assert!(sizes.len() <= 5, "{sizes:?}");
     }

@@ -4,7 +4,7 @@ use super::peer_url::{PeerUrl, PeerUrls};
 
 /// The URLs of one member, and which of them is current. Shared by all connections to this member.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub struct Picker {
+pub(crate) struct Picker {
     urls: PeerUrls,
     /// Always less than the number of URLs, which is at least one.
     index: usize,
@@ -13,24 +13,24 @@ pub struct Picker {
 }
 
 impl Picker {
-    pub const fn new(urls: PeerUrls) -> Self {
+    pub(crate) const fn new(urls: PeerUrls) -> Self {
         Self { urls, index: 0, refusing: Vec::new() }
     }
 
     /// Replaces the list and starts with its first URL. Existing connections stay.
-    pub fn update(&mut self, urls: PeerUrls) {
+    pub(crate) fn update(&mut self, urls: PeerUrls) {
         *self = Self::new(urls);
     }
 
     /// `url` did not work: selects the next URL, unless an earlier failure already has.
-    pub fn unreachable(&mut self, url: &PeerUrl) {
+    pub(crate) fn unreachable(&mut self, url: &PeerUrl) {
         if url == self.pick() {
             self.index = (self.index + 1) % self.urls.as_slice().len();
         }
     }
 
     /// An attempt to connect to `url` has finished.
-    pub fn handle_connect(&mut self, url: &PeerUrl, is_refused: bool) {
+    pub(crate) fn handle_connect(&mut self, url: &PeerUrl, is_refused: bool) {
         if !is_refused {
             self.refusing.clear();
         } else if self.urls.as_slice().contains(url) && !self.refusing.contains(url) {
@@ -39,15 +39,15 @@ impl Picker {
     }
 
     /// True if nothing listens at any of the URLs.
-    pub fn all_refuse(&self) -> bool {
+    pub(crate) fn all_refuse(&self) -> bool {
         self.urls.as_slice().iter().all(|url| self.refusing.contains(url))
     }
 
-    pub const fn pick(&self) -> &PeerUrl {
+    pub(crate) const fn pick(&self) -> &PeerUrl {
         &self.urls.as_slice()[self.index]
     }
 
-    pub const fn urls(&self) -> &PeerUrls {
+    pub(crate) const fn urls(&self) -> &PeerUrls {
         &self.urls
     }
 }

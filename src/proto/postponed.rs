@@ -9,7 +9,7 @@ const DELAY: Duration = Duration::from_secs(2);
 const REPORTS_MAX: usize = 256;
 
 #[derive(Debug)]
-pub struct Postponed<T>(VecDeque<(Instant, T)>);
+pub(crate) struct Postponed<T>(VecDeque<(Instant, T)>);
 
 impl<T> Default for Postponed<T> {
     fn default() -> Self {
@@ -20,14 +20,14 @@ impl<T> Default for Postponed<T> {
 impl<T> Postponed<T> {
     /// Adds a report. If too many wait, returns the oldest, which is due early.
     #[must_use]
-    pub fn push(&mut self, report: T, now: Instant) -> Option<T> {
+    pub(crate) fn push(&mut self, report: T, now: Instant) -> Option<T> {
         let oldest = if self.0.len() == REPORTS_MAX { self.0.pop_front() } else { None };
         self.0.push_back((now + DELAY, report));
         oldest.map(|(_, report)| report)
     }
 
     /// The next report that is due.
-    pub fn poll(&mut self, now: Instant) -> Option<T> {
+    pub(crate) fn poll(&mut self, now: Instant) -> Option<T> {
         self.0.pop_front_if(|(due, _)| *due <= now).map(|(_, report)| report)
     }
 }

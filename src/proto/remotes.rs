@@ -23,7 +23,7 @@ const SPARED_FOR: Duration = Duration::from_secs(10);
 
 /// All remotes of a transport, each with a value of the caller.
 #[derive(Clone, Debug)]
-pub struct Remotes<T> {
+pub(crate) struct Remotes<T> {
     remotes: BTreeMap<MemberId, Remote<T>>,
     learned_at: Option<Instant>,
 }
@@ -36,7 +36,7 @@ struct Remote<T> {
 }
 
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub enum Learned<T> {
+pub(crate) enum Learned<T> {
     Known,
     /// The member is a remote now, possibly replacing another remote.
     New {
@@ -56,17 +56,17 @@ impl<T> Default for Remotes<T> {
 }
 
 impl<T> Remotes<T> {
-    pub fn get(&self, member: MemberId) -> Option<&T> {
+    pub(crate) fn get(&self, member: MemberId) -> Option<&T> {
         self.remotes.get(&member).map(|remote| &remote.value)
     }
 
     /// True if the application added this remote.
-    pub fn is_of_host(&self, member: MemberId) -> bool {
+    pub(crate) fn is_of_host(&self, member: MemberId) -> bool {
         self.remotes.get(&member).is_some_and(|remote| remote.used_at.is_none())
     }
 
     /// The value of a remote that is being sent something at `now`.
-    pub fn used(&mut self, member: MemberId, now: Instant) -> Option<&T> {
+    pub(crate) fn used(&mut self, member: MemberId, now: Instant) -> Option<&T> {
         let remote = self.remotes.get_mut(&member)?;
         remote.used_at = remote.used_at.map(|_| now);
         Some(&remote.value)
@@ -74,7 +74,7 @@ impl<T> Remotes<T> {
 
     /// Adds a permanent remote for the application. It replaces a self-announced remote with the same id,
     /// whose URLs may be false.
-    pub fn add(&mut self, member: MemberId, value: impl FnOnce() -> T) -> Learned<T> {
+    pub(crate) fn add(&mut self, member: MemberId, value: impl FnOnce() -> T) -> Learned<T> {
         if self.is_of_host(member) {
             return Learned::Known;
         }
@@ -83,7 +83,7 @@ impl<T> Remotes<T> {
     }
 
     /// Adds a remote that announced itself.
-    pub fn learn(&mut self, member: MemberId, now: Instant, value: impl FnOnce() -> T) -> Learned<T> {
+    pub(crate) fn learn(&mut self, member: MemberId, now: Instant, value: impl FnOnce() -> T) -> Learned<T> {
         if self.remotes.contains_key(&member) {
             return Learned::Known;
         }
@@ -108,7 +108,7 @@ impl<T> Remotes<T> {
     }
 
     /// Removes the self-announced remotes that were sent nothing for [`LEARNED_TTL`].
-    pub fn expire(&mut self, now: Instant) -> Vec<T> {
+    pub(crate) fn expire(&mut self, now: Instant) -> Vec<T> {
         let is_expired = |remote: &Remote<T>| remote.used_at.is_some_and(|at| now >= at + LEARNED_TTL);
         let expired = self.remotes.iter().filter(|(_, remote)| is_expired(remote));
         let expired: Vec<_> = expired.map(|(member, _)| *member).collect();
@@ -116,16 +116,16 @@ impl<T> Remotes<T> {
     }
 
     /// Removes a remote, unless the application has added it.
-    pub fn forget(&mut self, member: MemberId) -> Option<T> {
+    pub(crate) fn forget(&mut self, member: MemberId) -> Option<T> {
         self.remotes.get(&member)?.used_at?;
         self.remotes.remove(&member).map(|remote| remote.value)
     }
 
-    pub fn iter(&self) -> impl Iterator<Item = (MemberId, &T)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (MemberId, &T)> {
         self.remotes.iter().map(|(member, remote)| (*member, &remote.value))
     }
 
-    pub fn clear(&mut self) -> impl Iterator<Item = T> {
+    pub(crate) fn clear(&mut self) -> impl Iterator<Item = T> {
         std::mem::take(&mut self.remotes).into_values().map(|remote| remote.value)
     }
 }

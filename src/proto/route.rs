@@ -6,14 +6,14 @@ use crate::raftpb::MessageType;
 
 /// Which of a peer's stream writers have a connection.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-pub struct Working {
+pub(crate) struct Working {
     pub msgapp: bool,
     pub message: bool,
     /// The `msgapp` stream is a link, which carries acks too.
     pub link: bool,
 }
 
-pub const fn pick(kind: MessageType, working: Working) -> Via {
+pub(crate) const fn pick(kind: MessageType, working: Working) -> Via {
     match kind {
         // Never on a stream, because a snapshot would delay all messages after it.
         MessageType::MsgSnap => Via::Pipeline,
@@ -25,7 +25,7 @@ pub const fn pick(kind: MessageType, working: Working) -> Via {
 }
 
 /// Like [`pick`], but each type has one way, so that its messages keep their order. Returns `None` while that way is down.
-pub const fn pick_without_fallback(kind: MessageType, working: Working) -> Option<Via> {
+pub(crate) const fn pick_without_fallback(kind: MessageType, working: Working) -> Option<Via> {
     let (via, is_up) = match kind {
         MessageType::MsgSnap => (Via::Pipeline, true),
         MessageType::MsgApp => (Via::Msgapp, working.msgapp),

@@ -19,7 +19,7 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 /// The status of one peer, shared by all connections to the peer: the success or failure of any connection
 /// changes the status.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
-pub struct Status {
+pub(crate) struct Status {
     active_since: Option<Instant>,
     was_active: bool,
     /// The first failed dial since the peer was active.
@@ -31,7 +31,7 @@ pub struct Status {
 
 /// A way of sending or receiving that succeeds or fails.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
-pub enum Source {
+pub(crate) enum Source {
     /// A stream, in either direction.
     Stream(StreamKind),
     /// `POST /raft`.
@@ -41,7 +41,7 @@ pub enum Source {
 }
 
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
-pub enum Action {
+pub(crate) enum Action {
     /// Opening a stream to read from.
     Dial,
     Read,
@@ -55,7 +55,7 @@ pub enum Action {
 impl Status {
     /// An operation succeeded at `now`: a dial, an attach, a POST. Returns true if the peer was inactive.
     #[must_use = "a change is counted and logged"]
-    pub const fn activate(&mut self, now: Instant) -> bool {
+    pub(crate) const fn activate(&mut self, now: Instant) -> bool {
         self.was_active = true;
         self.failing_since = None;
         self.needs_stream = false;
@@ -69,20 +69,20 @@ impl Status {
     /// An operation failed; a stream that closed cleanly is not a failure, unless the redial fails. Returns
     /// true if the peer was active.
     #[must_use = "a change is counted and logged"]
-    pub const fn deactivate(&mut self) -> bool {
+    pub(crate) const fn deactivate(&mut self) -> bool {
         self.active_since.take().is_some()
     }
 
     /// Like [`Status::activate`], for a POST. While dials fail that changes nothing, because the peer would become active and
     /// inactive ten times a second, and its outage would never be reported.
     #[must_use = "a change is counted and logged"]
-    pub const fn activate_by_post(&mut self, now: Instant) -> bool {
+    pub(crate) const fn activate_by_post(&mut self, now: Instant) -> bool {
         !self.needs_stream && self.activate(now)
     }
 
     /// Like [`Status::deactivate`], for a dial.
     #[must_use = "a change is counted and logged"]
-    pub const fn deactivate_by_dial(&mut self) -> bool {
+    pub(crate) const fn deactivate_by_dial(&mut self) -> bool {
         self.needs_stream = true;
         self.deactivate()
     }
@@ -90,7 +90,7 @@ impl Status {
     /// A dial has failed. Returns true if the peer is to be reported as unreachable: after 5 s of failures, or at once if the
     /// failure `is_lasting`.
     #[must_use]
-    pub fn handle_failed_dial(&mut self, now: Instant, is_lasting: bool) -> bool {
+    pub(crate) fn handle_failed_dial(&mut self, now: Instant, is_lasting: bool) -> bool {
         let since = *self.failing_since.get_or_insert(now);
         let is_outage = is_lasting || now.saturating_duration_since(since) >= GRACE;
         let is_due = is_outage && self.report_at.is_none_or(|at| at <= now);
@@ -101,18 +101,23 @@ impl Status {
     }
 
     /// Whether the peer was ever active.
-    pub const fn was_active(&self) -> bool {
+    pub(crate) const fn was_active(&self) -> bool {
         self.was_active
     }
 
     /// Since when the peer is active; `None` if it is not.
-    pub const fn active_since(&self) -> Option<Instant> {
+    pub(crate) const fn active_since(&self) -> Option<Instant> {
         self.active_since
     }
 }
 
 /// The text for a failure, `failed to dial 1a2b on the urgent stream (connection refused)`.
-pub fn failure_text(peer: MemberId, source: Source, action: Action, reason: &dyn fmt::Display) -> String {
+pub(crate) fn failure_text(
+    peer: MemberId,
+    source: Source,
+    action: Action,
+    reason: &dyn fmt::Display,
+) -> String {
     format!("failed to {action} {peer} on {source} ({reason})")
 }
 

@@ -112,7 +112,7 @@ impl<W> Proposals<W> {
     /// after any writes that were proposed meanwhile. The waiter is dropped only after the timeout, or if a
     /// snapshot may contain the entry.
     ///
-    /// **Every member must pass messages to [`step`](super::step) of a release that has this method.** Any
+    /// **Every member must pass its messages to [`step`](super::step).** Any
     /// other leader would append a proposal from an earlier term, which is then applied twice.
     ///
     /// # Errors

@@ -7,7 +7,6 @@ use std::time::Duration;
 ///
 /// Missed ticks are dropped. After a long pause the leader was not silent for several ticks: its messages were just not
 /// read. So two ticks are at least half an interval apart.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
 pub struct Ticker<T> {
     interval: Duration,

@@ -27,9 +27,6 @@ pub struct CoreStats {
     pub turns: u64,
     /// How often the core slept.
     pub parks: u64,
-    /// Always 0.
-    #[deprecated = "it counts nothing any more"]
-    pub watches: u64,
     /// Polling rounds that found no work.
     pub spins: u64,
     /// How often another thread woke the core from sleep.

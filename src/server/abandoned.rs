@@ -5,10 +5,11 @@ use std::net::SocketAddr;
 use std::time::Instant;
 
 use super::endpoint::Endpoint;
-use crate::data_path::peer::PeerShared;
 use crate::data_path::send::stream::StreamSender;
+use crate::data_path::shared::peer::PeerShared;
 use crate::event::Event;
 use crate::id::MemberId;
+use crate::peer::Unserved;
 use crate::runtime::clock;
 use crate::tls::TlsError;
 
@@ -16,7 +17,7 @@ pub(super) enum Abandoned {
     /// During the TLS handshake, when only the address of the client is known.
     Tls { from: SocketAddr, error: TlsError },
     /// After the request for a link.
-    Link { from: SocketAddr, peer: MemberId, reason: &'static str },
+    Link { from: SocketAddr, peer: MemberId },
 }
 
 impl Endpoint {
@@ -46,9 +47,9 @@ impl Endpoint {
                     self.emit(&Event::TlsFailed { from, error });
                 }
             }
-            Abandoned::Link { from, peer, reason } => {
+            Abandoned::Link { from, peer } => {
                 if self.shared.peer(peer).is_some_and(|peer| !is_linked(&peer)) {
-                    self.report_dropped(from, reason);
+                    self.report_dropped(from, Unserved::IncompleteLink);
                 }
             }
         }

@@ -4,7 +4,7 @@
 use std::rc::Rc;
 
 use super::serve::{Served, member_of};
-use crate::data_path::transport::TransportShared;
+use crate::data_path::shared::transport::TransportShared;
 use crate::event::{Event, RejectReason};
 use crate::id::MemberId;
 use crate::proto::codec::{Implausible, is_forwarded};

@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use super::endpoint::Endpoint;
 use super::serve::{Response, Served, member_of};
-use crate::data_path::groups::OpenGroup;
+use crate::data_path::shared::groups::OpenGroup;
 use crate::event::{Event, RejectReason};
 use crate::id::MemberId;
 use crate::metrics::PeerMetrics;

@@ -5,7 +5,7 @@ use crate::primitives::atomic::{AtomicBool, Ordering};
 
 /// The messages to one core: at most one per queue with new messages, and one per call of a control method.
 #[derive(Debug)]
-pub struct Mailbox<T> {
+pub(crate) struct Mailbox<T> {
     /// `None` once the mailbox is closed.
     messages: Mutex<Option<Vec<T>>>,
     // Lets the core skip an empty mailbox without locking. `push` and `take` write it under the lock, or `take` could
@@ -22,7 +22,7 @@ impl<T> Default for Mailbox<T> {
 
 impl<T> Mailbox<T> {
     /// Adds a message, or drops it if the core has stopped. The caller rings the doorbell afterwards.
-    pub fn push(&self, message: T) {
+    pub(crate) fn push(&self, message: T) {
         let mut messages = self.messages.lock();
         if let Some(messages) = &mut *messages {
             messages.push(message);
@@ -31,7 +31,7 @@ impl<T> Mailbox<T> {
     }
 
     /// Drops all messages, including any that are pushed later.
-    pub fn close(&self) {
+    pub(crate) fn close(&self) {
         let remaining = self.messages.lock().take();
         // Drop them without the lock, because a destructor may push another message.
         drop(remaining);
@@ -39,7 +39,7 @@ impl<T> Mailbox<T> {
     }
 
     /// Moves all messages into `into`, which must be empty; the mailbox reuses its memory.
-    pub fn take(&self, into: &mut Vec<T>) {
+    pub(crate) fn take(&self, into: &mut Vec<T>) {
         debug_assert!(into.is_empty());
         if self.is_empty() {
             return;
@@ -52,7 +52,7 @@ impl<T> Mailbox<T> {
     }
 
     /// True if there are no messages.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         !self.full.load(Ordering::Relaxed)
     }
 }

@@ -17,9 +17,9 @@ mod owner_lock;
 mod pin;
 #[cfg(feature = "io")]
 mod presence;
-mod queue_budget;
+pub(crate) mod queue_budget;
 mod rank;
-mod send_queue;
+pub(crate) mod send_queue;
 #[cfg(not(all(test, loom)))]
 mod spin_policy;
 mod wake;
@@ -29,7 +29,7 @@ mod wake_fd;
 pub(crate) use crate::primitives::{Mutex, MutexGuard, RwLock};
 pub(crate) use completion::{Completion, Waiter};
 pub(crate) use load::Load;
-pub use mailbox::Mailbox;
+pub(crate) use mailbox::Mailbox;
 pub(crate) use owner_lock::{OwnerLock, OwnerLockGuard};
 #[cfg(not(all(test, loom)))]
 pub(crate) use pin::available_cpus_from_here;
@@ -37,9 +37,9 @@ pub(crate) use pin::available_cpus_from_here;
 pub use pin::{PinError, available_cpus, pin_current_thread, unpin_current_thread};
 #[cfg(feature = "io")]
 pub(crate) use presence::Presence;
-pub use queue_budget::{QueueBudget, SHARED_BYTES_MIN, Weighed};
+pub use queue_budget::{QueueBudget, Weighed};
 pub use rank::Rank;
-pub use send_queue::{Pushed, QueueLimits, Refused, Release, SPARE_ITEMS, SendQueue, SendQueueGuard};
+pub use send_queue::{ExceededLimit, Pushed, QueueLimits, SendQueue};
 #[cfg(not(all(test, loom)))]
 pub use spin_policy::Spin;
 #[cfg(not(all(test, loom)))]

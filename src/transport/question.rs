@@ -7,7 +7,7 @@ use std::{future, thread};
 use bytes::Bytes;
 use thiserror::Error;
 
-use super::get::{Exchanged, Request, exchange};
+use super::get::{Request, exchange};
 use super::{GetError, GetOptions};
 use crate::cores::{Cores, CoresConfig};
 use crate::proto::handshake::Refusal;
@@ -111,12 +111,12 @@ fn ask_until(
     let mut settings = CoresConfig::unpinned(1);
     settings.spin = Spin::Never;
     let cores = Cores::start(&settings).map_err(|error| AskError::System(error.to_string()))?;
-    let Exchanged { reply, is_bare } = exchange(&cores, request)?;
+    let reply = exchange(&cores, request)?;
     let is = |refusal: Refusal| {
         reply.status == refusal.status() && reply.body.trim_ascii_end() == refusal.text().as_bytes()
     };
-    // A seed of 0.8.0 does not name its cluster.
-    if reply.status == 200 && (reply.cluster_id.is_some() || is_bare) {
+    // Other web servers name no cluster.
+    if reply.status == 200 && reply.cluster_id.is_some() {
         Ok(reply.body.into())
     } else if is(Refusal::HostSilent) {
         Err(AskError::Declined)

@@ -3,8 +3,8 @@
 use std::fs;
 
 use crate::common::own_process::is_alone;
-use raftring::cores::{available_cpus, pin_current_thread, unpin_current_thread};
-use raftring::{Cores, CoresConfig, Spin};
+use raftring::internals::{pin_current_thread, unpin_current_thread};
+use raftring::{Cores, CoresConfig, Spin, available_cpus};
 
 /// The allowed CPUs of each core thread with this name, as Linux lists them.
 fn allowed(name: &str) -> Vec<String> {

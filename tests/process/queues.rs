@@ -8,7 +8,7 @@ use crate::common::follower::{Follower, entry, message, start_leader};
 use crate::common::own_process::is_alone;
 use crate::common::{Member, app, peer_stats};
 use crate::counting::live_bytes;
-use raftring::cores::SPARE_ITEMS;
+use raftring::internals::SPARE_ITEMS;
 use raftring::proto::stream::ENCODED_BYTES_MAX;
 use raftring::raftpb::Message;
 use raftring::{Cores, CoresConfig};

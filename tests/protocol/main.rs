@@ -2,6 +2,7 @@
 
 mod codec_properties;
 mod http_properties;
+mod numbers;
 #[cfg(feature = "io")]
 mod queue_properties;
 #[cfg(all(feature = "rustls", feature = "test-support"))]

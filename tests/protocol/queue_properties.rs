@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use proptest::prelude::*;
-use raftring::cores::{QueueBudget, QueueLimits, SHARED_BYTES_MIN, SendQueue, Weighed};
+use raftring::internals::{QueueBudget, QueueLimits, SHARED_BYTES_MIN, SendQueue, Weighed};
 
 const LIMITS: QueueLimits = QueueLimits { messages_max: 64, bytes_max: 32 * SHARED_BYTES_MIN };
 const TOGETHER_MAX: usize = 8 * SHARED_BYTES_MIN;

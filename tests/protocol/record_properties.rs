@@ -6,7 +6,7 @@ use std::path::Path;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
-use raftring::tls_records::Part;
+use raftring::internals::tls_records::Part;
 
 #[path = "../fuzz/checks/tls.rs"]
 mod checks;

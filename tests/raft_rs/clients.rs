@@ -8,7 +8,8 @@ use std::time::Duration;
 use raft::eraftpb::{Entry, Message};
 use raft::storage::MemStorage;
 use raft::{RawNode, StateRole};
-use raftring::raft_rs::{Inbox, PROPOSALS_MAX, Proposals, Refused, StepError, propose_conf_change, run};
+use raftring::internals::PROPOSALS_MAX;
+use raftring::raft_rs::{Inbox, Proposals, Refused, StepError, propose_conf_change, run};
 use raftring::raftpb::ConfChange;
 use raftring::{MemberId, Origin, Raft, Via};
 

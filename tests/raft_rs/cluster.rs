@@ -4,9 +4,8 @@ use std::time::{Duration, Instant};
 
 use raft::eraftpb::{Entry, MessageType};
 use raftring::GroupId;
-use raftring::raft_rs::{
-    Inbox, Members, Proposals, RETRY_BYTES_MAX, StepError, propose_all, propose_conf_change_v2, try_run,
-};
+use raftring::internals::RETRY_BYTES_MAX;
+use raftring::raft_rs::{Inbox, Members, Proposals, StepError, propose_all, propose_conf_change_v2, try_run};
 use raftring::raftpb::{ConfChangeSingle, ConfChangeTransition, ConfChangeType, ConfChangeV2};
 
 use crate::nodes::{member, node_in};

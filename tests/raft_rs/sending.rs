@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use raft::ProgressState;
 use raft::eraftpb::{Entry, Message, MessageType};
-use raftring::raft_rs::{Inbox, PROPOSAL_BYTES_MAX, Refused, StepError, propose, send};
+use raftring::internals::PROPOSAL_BYTES_MAX;
+use raftring::raft_rs::{Inbox, Refused, StepError, propose, send};
 use raftring::{
     Config, Cores, CoresConfig, Listen, MemberId, Origin, PeerRequests, Raft, Responder, Sent,
     SnapshotStatus, StreamKind, Transport, raftpb,

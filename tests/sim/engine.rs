@@ -6,7 +6,7 @@ use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use raftring::simulation::now;
+use raftring::internals::simulation::now;
 use raftring::{Config, Cores, Engine as _, Input, InputSender, PeerRequests, Peers, Priority, SendError};
 
 use crate::application::{Application, takes};
@@ -103,8 +103,10 @@ impl Engine {
             return world.check_core_is_woken(self.member);
         };
         drop(waits);
-        self.due.set(Some(now() + if matches!(input, Input::Stopped) { BLOCK_TIME } else { STEP_TIME }));
-        self.handle(input, Some(world));
+        self.due.set(Some(now() + if input.is_some() { STEP_TIME } else { BLOCK_TIME }));
+        if let Some(input) = input {
+            self.handle(input, Some(world));
+        }
     }
 
     /// The engine has not flushed, and blocks its whole runtime.

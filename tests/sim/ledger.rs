@@ -8,6 +8,7 @@ use raftring::raftpb::{Message, MessageType};
 use raftring::{DropReason, Event, MemberId, Priority, RejectReason, StreamKind};
 
 use crate::chance::{count, tally};
+use crate::exceptions::DISCARDED_REQUEST;
 use crate::load::{Log, PRIORITIES, Topic, is_same, make, number_of};
 use crate::wire::{End, network};
 
@@ -82,10 +83,13 @@ impl Run {
 
     /// A request that still waits behind one `Restarted` is discarded at the next restart, because no process awaits its response.
     fn may_be_discarded(&self) -> bool {
-        matches!(self.topic, Topic::Request(_))
-            && self.process > 0
+        if !matches!(self.topic, Topic::Request(_)) {
+            return false;
+        }
+        let is_orphan = self.process > 0
             && self.end.is_some_and(|end| end.with_pipe(|pipe| pipe.has_exited))
-            && network(|network| network.plan.faces[self.pair[1]].is_some())
+            && network(|network| network.plan.faces[self.pair[1]].is_some());
+        DISCARDED_REQUEST.count(self.accepted, is_orphan)
     }
 }
 

@@ -11,6 +11,7 @@
 //! | `load`, `application` | the messages, and who takes them |
 //! | `engine`, `waits` | an engine that reads its links itself, on a thread or as a task |
 //! | `ledger` | what became of each message, and the checks of the delivery contract |
+//! | `exceptions` | the cases that the checks leave out, and the bounds on their share |
 //! | `world` | the members, and the order of their turns |
 //! | `run` | a random run, and the checks of its recovery |
 //! | `slow` | random runs with long round trips and starved cores |
@@ -22,6 +23,7 @@
 mod application;
 mod chance;
 mod engine;
+mod exceptions;
 mod ledger;
 mod load;
 mod node;
@@ -120,6 +122,7 @@ fn members_survive_faults_of_the_wire() {
 fn members_meet_and_survive_every_kind_of_fault() {
     let tally = run_seeds(seeds(300), run_with_faults);
     assert_covers(&tally, COVERED);
+    exceptions::assert_exceptions_are_rare(&tally);
     assert_eq!(tally["bytes that compression has saved"] > 0, cfg!(feature = "zstd"));
 }
 

@@ -6,8 +6,9 @@ use std::mem::take;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use raftring::simulation::Member;
-use raftring::{ClusterId, Compression, Config, Event, Group, MemberId, Rule, StreamKind, Transport};
+use raftring::internals::Rule;
+use raftring::internals::simulation::{Member, now};
+use raftring::{ClusterId, Compression, Config, Event, Group, MemberId, StreamKind, Transport};
 
 use crate::application::Application;
 use crate::chance::{elapsed, ms, random};
@@ -42,6 +43,8 @@ pub(crate) struct Node {
     late_peers: RefCell<Vec<(usize, Duration)>>,
     /// The time of the core's next turn.
     pub(crate) due: Cell<Option<Instant>>,
+    /// The core has no turn before this time.
+    pub(crate) paused_until: Cell<Instant>,
 }
 
 fn urls(member: usize) -> [String; 2] {
@@ -94,7 +97,17 @@ impl Node {
         let added_at = || if plan.strikes(plan.late_peer) { random(ms(0)..plan.calm_at) } else { ms(0) };
         let late_peers = RefCell::new(peers.map(|to| (to, added_at())).collect());
         let streams = streams.collect();
-        let node = Self { index, plan, member, engine, streams, groups, late_peers, due: Cell::new(None) };
+        let node = Self {
+            index,
+            plan,
+            member,
+            engine,
+            streams,
+            groups,
+            late_peers,
+            due: Cell::new(None),
+            paused_until: Cell::new(now()),
+        };
         node.add_peers_due_at(elapsed());
         node
     }

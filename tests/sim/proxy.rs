@@ -1,7 +1,7 @@
 //! What a middlebox sees of the handshakes, and how it disturbs them.
 
-use raftring::proto::codec::link::{Greeting, parse_greeting};
-use raftring::simulation::now;
+use raftring::internals::simulation::now;
+use raftring::internals::{Greeting, parse_greeting};
 
 use crate::chance::{chance, ms, note, one_of, random};
 use crate::wire::{Connection, End, Fault, Network};

@@ -6,9 +6,9 @@ use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use raftring::proto::codec::link::Greeting;
+use raftring::internals::Greeting;
+use raftring::internals::simulation::advance;
 use raftring::raftpb::MessageType::{MsgApp, MsgAppResp, MsgHeartbeat, MsgProp, MsgVote};
-use raftring::simulation::advance;
 use raftring::{Injection, Side, StreamKind};
 
 use crate::application::set_appetite;

@@ -8,9 +8,9 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use raftring::buf::Chain;
-use raftring::proto::connection::Retransmitting;
-use raftring::simulation::{Member, SimulatedKernel, SimulatedSocket, advance, now};
+use raftring::internals::Retransmitting;
+use raftring::internals::simulation::{Member, SimulatedKernel, SimulatedSocket, advance, now};
+use raftring::proto::stream::Chain;
 
 use crate::chance::{count, note, random, us};
 use crate::wire::{End, network};

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::mpsc::TryRecvError;
 use std::task::{Context, Poll, Waker};
 
-use raftring::simulation::{ThreadInputs, Woken, start_task};
+use raftring::internals::simulation::{ThreadInputs, Woken, start_task};
 use raftring::{Config, Cores, Input, InputSender, Peers, TokioInputs};
 
 use crate::plan::Face;
@@ -28,8 +28,8 @@ enum On<T> {
     },
     Task {
         inputs: Rc<RefCell<TokioInputs<T>>>,
-        /// The call of `receive` that is pending.
-        call: Option<Task<Input<T>>>,
+        /// The call of `recv` that is pending.
+        call: Option<Task<Option<Input<T>>>>,
         flusher: Task<()>,
         flusher_woken: Arc<Woken>,
     },
@@ -54,15 +54,15 @@ impl<T: Send + 'static> Waits<T> {
         (peers, sender, Self { on, woken })
     }
 
-    /// Runs `receive` until it returns, or waits. The engine is woken if it must not sleep.
+    /// Runs `recv` until it returns, or waits. The engine is woken if it must not sleep.
     #[expect(clippy::await_holding_refcell_ref, reason = "the call is the only user of the inputs")]
-    pub(crate) fn poll(&mut self) -> Poll<Input<T>> {
+    pub(crate) fn poll(&mut self) -> Poll<Option<Input<T>>> {
         self.woken.take();
         let waker = Waker::from(Arc::clone(&self.woken));
         match &mut self.on {
             On::Thread { inputs, is_asleep } => {
                 is_asleep.take().inspect(|_| inputs.end_wait());
-                if let Some(input) = inputs.take() {
+                if let Poll::Ready(input) = inputs.poll() {
                     return Poll::Ready(input);
                 }
                 if !*is_asleep.insert(inputs.begin_wait()) {
@@ -72,9 +72,7 @@ impl<T: Send + 'static> Waits<T> {
             }
             On::Task { inputs, call, .. } => {
                 let inputs = Rc::clone(inputs);
-                let receive = || {
-                    Box::pin(async move { inputs.borrow_mut().recv().await.unwrap_or(Input::Stopped) }) as _
-                };
+                let receive = || Box::pin(async move { inputs.borrow_mut().recv().await }) as _;
                 let polled = call.get_or_insert_with(receive).as_mut().poll(&mut Context::from_waker(&waker));
                 call.take_if(|_| polled.is_ready());
                 polled

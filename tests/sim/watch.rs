@@ -3,9 +3,9 @@
 use std::io::ErrorKind;
 use std::time::Instant;
 
+use raftring::internals::simulation::{StreamState, now};
 use raftring::proto::handshake::DialRefusal;
 use raftring::proto::stream::ReadError;
-use raftring::simulation::{StreamState, now};
 use raftring::{DialError, Direction, Event};
 
 use crate::chance::{count, ms, note};

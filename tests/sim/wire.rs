@@ -9,10 +9,12 @@ use std::task::Waker;
 use std::time::{Duration, Instant};
 
 use bytes::{Buf, Bytes};
-use raftring::buf::{BLOCK_BYTES, Chain};
-use raftring::simulation::now;
+use raftring::internals::BLOCK_BYTES;
+use raftring::internals::simulation::now;
+use raftring::proto::stream::Chain;
 
 use crate::chance::{chance, count, elapsed, ms, note, one_of, random};
+use crate::exceptions::CONNECTION_AFTER_CORRUPT_HANDSHAKE;
 use crate::ledger::Pair;
 use crate::plan::Plan;
 
@@ -190,7 +192,8 @@ impl Network {
     pub(crate) fn connect(&mut self, from: usize, to: usize) -> End {
         let connection = self.connections.len();
         let corrupted_at = self.between([from, to]).filter_map(|it| it.handshake_corrupted_at).max();
-        let may_close = corrupted_at.is_some_and(|at| now() < at + CLAIM_TIME);
+        let follows_corrupt = corrupted_at.is_some_and(|at| now() < at + CLAIM_TIME);
+        let may_close = CONNECTION_AFTER_CORRUPT_HANDSHAKE.count(1, follows_corrupt);
         self.connections.push(Connection { members: [from, to], may_close, ..Connection::default() });
         self.backlogs[to].push(End { connection, side: 1 });
         self.wake(to, now());

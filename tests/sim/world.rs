@@ -4,8 +4,8 @@ use std::cell::RefCell;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use raftring::internals::simulation::{advance, now};
 use raftring::raftpb::Message;
-use raftring::simulation::{advance, now};
 use raftring::{LinkStats, Response, StreamKind};
 
 use crate::chance::{chance, elapsed, ms, note, us};
@@ -84,7 +84,7 @@ impl World {
 
     fn wake(&self, node: &Node, at: Instant) -> Instant {
         let at = at + us(1) + self.plan.wake_delay;
-        let due = node.due.get().map_or(at, |due| due.min(at));
+        let due = node.due.get().map_or(at, |due| due.min(at)).max(node.paused_until.get());
         node.due.set(Some(due));
         due
     }

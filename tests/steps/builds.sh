@@ -45,7 +45,7 @@ step_features() {
     check "protocol without a runtime" --package raftring --no-default-features
     [ "$all" = 1 ] || return 0
     check "tests without a runtime" --package raftring --no-default-features --features test-support --all-targets
-    check "default features" --package raftring --lib --test transport --test process
+    check "default features" --package raftring --features test-support --lib --test transport --test process
 }
 
 # document <cargo's arguments...>

@@ -6,7 +6,6 @@ python_version=3.15
 unchecked_scripts=(
     .ci/run
     member/service/run.sh
-   
     member/faults/run.sh
     tests/run.sh
     tests/steps/{builds,etcd,packages,releases,tests,tools}.sh

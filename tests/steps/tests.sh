@@ -3,7 +3,7 @@
 # Tests of transports that also pass over TLS. The others speak plain HTTP to a member themselves.
 over_tls=(loopback:: probing:: round_trips:: backpressure:: senders:: requests:: etcd::)
 # Half a minute in all.
-brief=(loopback:: handover:: senders:: faults:: pipeline:: remotes:: routes:: get:: released_surface::)
+brief=(loopback:: handover:: senders:: faults:: pipeline:: remotes:: routes:: get:: link_bytes::)
 
 # The step `member_simulator` runs these properties of raftring-member, because they need an optimised build.
 computing=(planner:: history::tests::)

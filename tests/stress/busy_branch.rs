@@ -1,6 +1,7 @@
 //! Checks that `TokioInputs::receive` is fair in a `select!`, by counting the items that pass it.
 
 use std::future::ready;
+use std::task::Poll;
 use std::time::Duration;
 
 use raftring::{Input, InputSender, TokioInputs};
@@ -8,10 +9,10 @@ use raftring::{Input, InputSender, TokioInputs};
 use crate::application::{Application, Command};
 use crate::plan::ms;
 
-/// A slow item of the busy branch lasts longer than the time after which `receive` yields.
+/// A slow item of the busy branch lasts longer than the time after which `recv` yields.
 const SLOW_ITEM_TIME: Duration = ms(12);
 
-/// A biased `select!` lets no item of its second branch pass a ready channel. `receive` may also yield to the runtime.
+/// A biased `select!` lets no item of its second branch pass a ready channel. `recv` may also yield to the runtime.
 const OVERTAKING_ITEMS_MAX: usize = 8;
 
 /// The second branch of a `select!`, like a channel of client writes that never runs empty.
@@ -24,24 +25,24 @@ pub(crate) struct BusyBranch {
 }
 
 impl BusyBranch {
-    /// Returns an input, or handles one item and returns `None`.
+    /// Returns the result of `recv`, or handles one item and returns `Pending`.
     pub(crate) async fn select(
         &mut self,
         application: &Application,
         inputs: &mut TokioInputs<Command>,
-    ) -> Option<Input<Command>> {
+    ) -> Poll<Option<Input<Command>>> {
         let input = tokio::select! {
             biased;
-            input = inputs.recv() => Some(input.unwrap_or(Input::Stopped)),
-            () = ready(()) => None,
+            input = inputs.recv() => Poll::Ready(input),
+            () = ready(()) => Poll::Pending,
         };
         match &input {
-            Some(Input::Local(Command::Marker)) => {
+            Poll::Ready(Some(Input::Local(Command::Marker))) => {
                 *self = Self::default();
                 application.world.count("inputs beside a busy branch");
             }
-            Some(_) => self.overtaking_items = 0,
-            None => self.handle_item(application, inputs.sender()).await,
+            Poll::Ready(_) => self.overtaking_items = 0,
+            Poll::Pending => self.handle_item(application, inputs.sender()).await,
         }
         input
     }
@@ -51,7 +52,7 @@ impl BusyBranch {
         if self.overtaking_items == OVERTAKING_ITEMS_MAX + 1 {
             let details =
                 format!("{} items pass an input of {}", self.overtaking_items, application.setup.id);
-            application.world.violate("`receive` does not starve in a `select!`", details);
+            application.world.violate("`recv` does not starve in a `select!`", details);
         }
         let is_slow = application.take_slow_item();
         if is_slow && !self.has_marker {

@@ -1,6 +1,8 @@
 //! The three kinds of engine: on a thread, on tokio, and on the cores.
 
 use std::sync::Arc;
+use std::sync::mpsc::TryRecvError;
+use std::task::Poll;
 use std::thread;
 use std::time::Duration;
 
@@ -44,16 +46,16 @@ impl Application {
         }
     }
 
-    /// Handles `Input::Stopped`. A second stop races with the first, as it does when an engine drops its inputs.
+    /// Handles the end of the input. A second stop races with the first, as it does when an engine drops its inputs.
     fn handle_stopped(self: &Arc<Self>, peers: &Peers) {
         self.stop(peers.transport());
         self.world.note(format!("Stopped of {}", self.setup.id));
     }
 
-    fn check_input_after_stopped(&self, input: Option<Input<Command>>) {
-        if !matches!(input, Some(Input::Stopped)) {
+    fn check_input_after_stopped(&self, input: Result<Input<Command>, TryRecvError>) {
+        if !matches!(input, Err(TryRecvError::Disconnected)) {
             let details = format!("member {} gets {input:?}", self.setup.id);
-            self.world.violate("nothing follows `Stopped`", details);
+            self.world.violate("nothing follows the end of the input", details);
         }
     }
 
@@ -74,7 +76,7 @@ impl Application {
             while !self.has_stopped() {
                 thread::sleep(ms(1));
             }
-            self.check_input_after_stopped(inputs.try_receive());
+            self.check_input_after_stopped(inputs.try_recv());
         }
     }
 
@@ -92,14 +94,14 @@ impl Application {
                 busy_branch.select(&self, &mut inputs).await
             } else if let Some(input) = self.setup.collects_batches.then(|| inputs.try_recv().ok()).flatten()
             {
-                Some(input)
+                Poll::Ready(Some(input))
             } else {
-                Some(inputs.recv().await.unwrap_or(Input::Stopped))
+                Poll::Ready(inputs.recv().await)
             };
             match input {
-                Some(Input::Stopped) => break,
-                Some(input) => self.handle(&peers, input, began),
-                None => continue,
+                Poll::Ready(Some(input)) => self.handle(&peers, input, began),
+                Poll::Ready(None) => break,
+                Poll::Pending => continue,
             }
             let delay = if is_busy { self.rest_of_pause() } else { self.delay_after_input() };
             if !delay.is_zero() {
@@ -112,7 +114,7 @@ impl Application {
             while !self.has_stopped() {
                 tokio::time::sleep(ms(1)).await;
             }
-            self.check_input_after_stopped(Some(inputs.receive().await));
+            self.check_input_after_stopped(inputs.recv().await.ok_or(TryRecvError::Disconnected));
         }
     }
 

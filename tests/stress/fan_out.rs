@@ -131,7 +131,7 @@ fn run(duration: Duration) {
     let mut first = 1;
     let mut whole_rounds = 0;
     while began.elapsed() < duration || whole_rounds < 2 {
-        let is_linked = |follower: &Transport| leader.has_link(follower.id(), StreamKind::Msgapp);
+        let is_linked = |follower: &Transport| leader.is_linked(follower.id(), StreamKind::Msgapp);
         wait_until("all followers are linked", || followers.iter().all(is_linked));
         let reports = record.reports.load(SeqCst);
         let before = arrived();

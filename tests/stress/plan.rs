@@ -112,9 +112,9 @@ pub(crate) struct MemberSetup {
     pub(crate) uses_epoll: bool,
     pub(crate) compresses: bool,
     pub(crate) has_small_queues: bool,
-    /// The engine calls `try_receive` before it waits.
+    /// The engine calls `try_recv` before it waits.
     pub(crate) collects_batches: bool,
-    /// The engine drops its inputs at `Input::Stopped`. Otherwise it looks for more input after the stop has completed.
+    /// The engine drops its inputs when they end. Otherwise it looks for more input after the stop has completed.
     pub(crate) returns_at_once: bool,
 }
 

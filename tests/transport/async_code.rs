@@ -95,7 +95,7 @@ fn snapshots_and_stops_can_be_awaited() {
         assert_eq!((outcome, same), (Err(SnapshotError::UnknownPeer), Err(SnapshotError::UnknownPeer)));
         assert_eq!(sending.outcome(), Some(Err(SnapshotError::UnknownPeer)));
         let refused = transport.send_snapshot(snapshot(2), Bytes(source())).await;
-        assert!(matches!(refused, Err(SnapshotError::Refused(_))), "{refused:?}");
+        assert!(matches!(refused, Err(SnapshotError::SinkFailed { .. })), "{refused:?}");
         tokio::join!(transport.stop(), pair.two.transport().stop());
         pair.cores.begin_stop().await;
     });

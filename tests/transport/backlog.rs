@@ -2,13 +2,12 @@
 
 use crate::common::follower::{Follower, entry, message, start_leader};
 use crate::common::{Member, peer_stats};
-use raftring::cores::Refused;
-use raftring::{Cores, CoresConfig, DropReason, MemberId};
+use raftring::{Cores, CoresConfig, DropReason, ExceededLimit, MemberId};
 use raftring_testkit::{PATIENCE, wait_until};
 
 const ENTRY_BYTES: usize = 64 << 10;
 
-const OVER_ALL: DropReason = DropReason::LaneFull(Refused::Process);
+const OVER_ALL: DropReason = DropReason::LaneFull(ExceededLimit::Process);
 
 fn stop(leader: &Member) {
     assert!(leader.transport().stop().wait(PATIENCE));

@@ -113,7 +113,7 @@ fn a_dead_peer_costs_a_connect_and_a_report_in_each_dial_interval() {
         }
         wait_until("each message is counted as dropped", || {
             let stats = peer_stats(one.transport(), 2);
-            DropReason::EVERY.iter().map(|reason| stats.dropped(*reason)).sum::<u64>() == 5_000
+            DropReason::ALL.iter().map(|reason| stats.dropped(*reason)).sum::<u64>() == 5_000
         });
         wait_until("the later losses are reported", || reports(&one) > 1);
         let posts = one.application.count(|event| matches!(event, Event::PostFailed { .. }));

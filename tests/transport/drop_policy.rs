@@ -6,15 +6,15 @@ use std::io::Read;
 use crate::common::follower::{Follower, entry, message, start_leader};
 use crate::common::{Application, Member, app, peer_stats};
 use prost::Message as _;
-use raftring::cores::{Rank, Refused};
+use raftring::internals::Rank;
 use raftring::raftpb::{ClassCounts, Message, MessageClass, MessageType};
-use raftring::{Cores, CoresConfig, DropReason, Event};
+use raftring::{Cores, CoresConfig, DropReason, Event, ExceededLimit};
 use raftring_testkit::{PATIENCE, wait_until};
 
 /// The capacity of a send queue.
 const ROOM: usize = 4096;
 
-const FULL: DropReason = DropReason::LaneFull(Refused::Messages);
+const FULL: DropReason = DropReason::LaneFull(ExceededLimit::Messages);
 
 fn of_type(kind: MessageType, to: u64, number: u64) -> Message {
     let numbered = Message { index: Some(number), commit: Some(number), ..app(1, 1) };
@@ -211,7 +211,7 @@ fn at_the_process_limit_appends_are_dropped_and_votes_are_queued() {
     let leader = start_leader(&cores);
     let followers = [2, 3].map(|id| Follower::on("message", &leader, id));
     let over = |id| {
-        let full = DropReason::LaneFull(Refused::Process);
+        let full = DropReason::LaneFull(ExceededLimit::Process);
         peer_stats(leader.transport(), id).dropped_of(full, MessageClass::Append)
     };
     wait_until("appends to both followers exceed the limit", || {

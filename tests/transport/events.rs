@@ -303,3 +303,13 @@ mod with_tracing {
         assert!(lines[1].starts_with("ERROR message=a panic in \"post\"") && !lines[1].contains("peer="));
     }
 }
+
+#[test]
+fn a_send_buffer_that_limits_a_link_is_a_warning_that_names_the_setting() {
+    let event = Event::SendBufferLimits {
+        peer: raftring::MemberId(2),
+        round_trip: std::time::Duration::from_millis(100),
+    };
+    assert_eq!((event.level(), event.peer()), (raftring::Level::Warn, Some(raftring::MemberId(2))));
+    assert!(event.to_string().contains("net.ipv4.tcp_wmem"), "{event}");
+}

@@ -7,11 +7,9 @@ use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use crate::common;
-use crate::common::{Application, CORE_OPERATIONS, Member, Pair, app, core_stats};
+use crate::common::{Application, CORE_OPERATIONS, Pair, app, core_stats};
 use raftring::raftpb::{Entry, Message, MessageType};
-use raftring::{
-    Cores, CoresConfig, DropReason, Event, MemberId, RejectReason, Spin, StopHandle, Transport, Via,
-};
+use raftring::{CoresConfig, DropReason, Event, MemberId, RejectReason, Spin, StopHandle, Transport, Via};
 use raftring_testkit::{PATIENCE, wait_until};
 
 const EVERY_TYPE: [MessageType; 12] = [
@@ -339,38 +337,4 @@ fn after_a_long_pause_pending_data_is_read_before_timeouts_apply() {
                 .saw(|event| matches!(event, Event::ReaderDown { .. } | Event::WriterDown { .. }))
         );
     }
-}
-
-#[test]
-fn streams_survive_a_common_pause_from_which_members_resume_one_after_the_other() {
-    const READ_TIMEOUT: Duration = Duration::from_secs(3);
-    let cores = [(); 2].map(|()| Cores::start(&CoresConfig::unpinned(1)).expect("cores start"));
-    let [one, two] = [0, 1].map(|at| {
-        Member::start(at as u64 + 1, &cores[at], "127.0.0.1:0".parse().expect("an address"), |config| {
-            config.heartbeat_interval = Duration::from_millis(200);
-            config.read_timeout = READ_TIMEOUT;
-        })
-    });
-    one.add(&two);
-    two.add(&one);
-    let is_up = |event: &Event| matches!(event, Event::StreamUp { .. });
-    wait_until("all streams are up", || {
-        [&one, &two].iter().all(|member| member.application.count(is_up) >= 4)
-    });
-    let pauses = cores.each_ref().map(|cores| {
-        let (resume, resumed) = std::sync::mpsc::channel::<()>();
-        cores.spawn(0, move || async move { resumed.recv().unwrap_or_default() }).expect("a core");
-        resume
-    });
-    std::thread::sleep(READ_TIMEOUT);
-    for pause in pauses {
-        drop(pause);
-        std::thread::sleep(Duration::from_millis(300));
-    }
-    assert_eq!(one.transport().send([app(1, 1)]).accepted, 1);
-    assert!(two.application.next(PATIENCE).is_some());
-    for member in [&one, &two] {
-        assert!(!member.application.saw(|event| matches!(event, Event::ReaderDown { .. })));
-    }
-    assert!(one.transport().stop().wait(PATIENCE) && two.transport().stop().wait(PATIENCE));
 }

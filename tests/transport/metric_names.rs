@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use raftring::internals::Counters as _;
 use raftring::metrics::{Families, Family, Metrics, TEXT_CONTENT_TYPE};
 use raftring::{DropReason, MemberId, MessageClass, metrics_of};
 use raftring_testkit::wait_until;

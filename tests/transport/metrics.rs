@@ -8,6 +8,7 @@ use std::time::Duration;
 use crate::common::client::{Request, exchange};
 use crate::common::follower::{Follower, entry, message, start_leader};
 use crate::common::{Pair, app};
+use raftring::internals::Counters as _;
 use raftring::metrics::{Metrics, Stage};
 use raftring::proto::codec::message_size;
 use raftring::raftpb::{Message, MessageType};

@@ -12,10 +12,9 @@ use std::time::Duration;
 
 use crate::common::{CORE_OPERATIONS, Member, NEVER, Pair, app, core_stats, own_process};
 use raftring::raftpb::{Message, MessageType, Snapshot, SnapshotMetadata};
-use raftring::snapshot::FileSource;
 use raftring::{
-    AskError, Config, Cores, CoresConfig, DialError, Direction, Event, GetError, GetOptions, MemberId,
-    RoundTripper, SnapshotError, SnapshotStatus, TlsError, Via, blocking_ask, get,
+    AskError, Config, Cores, CoresConfig, DialError, Direction, Event, FileSource, GetError, GetOptions,
+    MemberId, RoundTripper, SnapshotError, SnapshotStatus, TlsError, Via, blocking_ask, get,
 };
 use raftring_testkit::{Need, PATIENCE, is_isolated, run_isolated, skip, wait_until};
 use rustix::process::{PidfdFlags, PidfdGetfdFlags, getpid, pidfd_getfd, pidfd_open};
@@ -264,7 +263,10 @@ fn a_name_with_an_unresponsive_first_address_is_reached_at_the_next() {
     });
     let database = FileSource::open(std::env::current_exe().expect("a test")).expect("a file");
     let outcome = one.transport().send_snapshot(snapshot(), database).wait(PATIENCE);
-    assert!(matches!(outcome, Some(Err(SnapshotError::Refused(_)))), "it has no place for it: {outcome:?}");
+    assert!(
+        matches!(outcome, Some(Err(SnapshotError::SinkFailed { .. }))),
+        "it has no place for it: {outcome:?}"
+    );
     for prober in RoundTripper::ALL {
         let is_healthy = || one.transport().probe(2, prober).expect("a peer").healthy == Some(true);
         wait_until("it is healthy", is_healthy);

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::{assert_matches, fs};
 
 use raftring::SnapshotFolder;
-use raftring::private_files::{Exposure, close, create_directory};
+use raftring::internals::private_files::{Exposure, close, create_directory};
 use raftring::snapshots::SnapshotSink;
 use raftring_testkit::{Need, assert_private, mode, set_mode, skip};
 use rustix::fs::{XattrFlags, setxattr};

@@ -7,8 +7,7 @@ use std::time::{Duration, Instant};
 
 use crate::common::dead_endpoint::DeadEndpoint;
 use crate::common::{Member, Pair};
-use raftring::proto::probe::Warning;
-use raftring::{Config, Cores, CoresConfig, Event, Fault, Injection, ProbeStats, RoundTripper};
+use raftring::{Config, Cores, CoresConfig, Event, Fault, Injection, ProbeStats, RoundTripper, Warning};
 use raftring_testkit::{PATIENCE, wait_until};
 
 const INTERVAL: Duration = Duration::from_millis(200);
@@ -122,8 +121,8 @@ fn read_head(stream: &mut TcpStream) -> Option<String> {
 fn answer(seconds_off: i64) -> String {
     let mut out = Vec::new();
     let now = std::time::UNIX_EPOCH.elapsed().expect("after 1970").as_nanos() as i128;
-    let now = raftring::proto::probe::WallTime { unix_ns: now + i128::from(seconds_off) * 1_000_000_000 };
-    raftring::proto::probe::write_probe_answer(&mut out, now, 1, true, false);
+    let now = raftring::WallTime { unix_ns: now + i128::from(seconds_off) * 1_000_000_000 };
+    raftring::internals::write_probe_answer(&mut out, now, 1, true, false);
     String::from_utf8(out).expect("ASCII")
 }
 

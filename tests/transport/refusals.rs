@@ -5,13 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::common::{Application, core_stats, own_process};
-use raftring::cores::available_cpus;
 use raftring::proto::version::Version;
 use raftring::raftpb::{Message, MessageType};
-use raftring::snapshot::SnapshotSource;
 use raftring::{
-    Config, Cores, CoresConfig, Driver, Listen, MemberId, PeerError, Placement, SnapshotStatus, Spin,
-    StartError, Transport,
+    Config, Cores, CoresConfig, Driver, Listen, MemberId, PeerError, Placement, SnapshotSource,
+    SnapshotStatus, Spin, StartError, Transport, available_cpus,
 };
 use raftring_testkit::{Need, PATIENCE, skip};
 

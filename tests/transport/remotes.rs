@@ -229,7 +229,7 @@ fn messages_a_remote_does_not_get_are_reported_only_to_the_observer() {
     setup.one.transport().add_remote(UNKNOWN, [remote.url()]).expect("a valid remote");
     let sent = setup.one.transport().send((1..=100).map(|index| to_unknown(app(index, 1))));
     assert_eq!((sent.accepted, sent.dropped), (51, 49));
-    let full = DropReason::ALL.into_iter().filter(|reason| matches!(reason, DropReason::LaneFull(_)));
+    let full = DropReason::ALL.iter().copied().filter(|reason| matches!(reason, DropReason::LaneFull(_)));
     let full: Vec<_> = full.collect();
     wait_until("it is reported", || full.iter().map(|&reason| setup.dropped(reason)).sum::<usize>() == 49);
     remote.release();

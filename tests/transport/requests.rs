@@ -33,7 +33,7 @@ fn linked(pair: Pair) -> Pair {
     for (member, peer) in [(&pair.one, 2), (&pair.two, 1)] {
         for kind in StreamKind::ALL {
             assert_eq!(member.transport().until_linked(peer, kind).wait(PATIENCE), Ok(()));
-            assert!(member.transport().has_link(peer, kind));
+            assert!(member.transport().is_linked(peer, kind));
         }
     }
     pair

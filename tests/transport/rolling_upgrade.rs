@@ -126,7 +126,7 @@ fn the_inputs_of_the_release_exchange_bytes_with_todays() {
     use raftring::Input;
 
     use crate::common::compressed_bytes_in;
-    use crate::released_surface::closing::CLOSE_WAIT;
+    use crate::link_bytes::closing::CLOSE_WAIT;
 
     let Some(program) = release::program("examples/upgrade_inputs") else { return };
     for (id, peer) in [(1, 2), (2, 1)] {

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use crate::common::client::{Request, exchange};
 use crate::common::{Pair, app, peer_stats};
 use bytes::Bytes;
-use raftring::proto::stats::{MINIMUM_START, RaftState};
+use raftring::internals::MINIMUM_START;
 use raftring::raftpb::{Message, MessageType};
-use raftring::{Dialect, MemberId, Responder, Response, StreamKind};
+use raftring::{Dialect, MemberId, RaftState, Responder, Response, StreamKind};
 use raftring_testkit::{PATIENCE, wait_until};
 use serde_json::Value;
 

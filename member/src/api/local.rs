@@ -10,7 +10,7 @@ use std::task::Poll;
 use std::time::{Duration, Instant};
 use std::{env, fmt, fs, future, io, thread};
 
-use raftring::private_files::create_directory;
+use raftring::internals::private_files::create_directory;
 use raftring::{Fault, Injection, InjectionId};
 
 use super::local_member::{CrashPoint, LocalMember, POLL, compare_digests};

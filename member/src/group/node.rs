@@ -23,7 +23,8 @@ use std::mem;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use raftring::raft_rs::{self, Failover, Mail, Saves, Ticker};
+use raftring::internals::Ticker;
+use raftring::raft_rs::{self, Failover, Mail, Saves};
 
 use self::snapshots::Snapshots;
 use super::leadership::{Followers, Leadership};

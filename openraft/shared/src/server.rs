@@ -30,7 +30,7 @@ const REQUEST_BYTES_MAX: usize = 64 << 20;
 const REQUESTS_PER_TURN: usize = 64;
 
 /// Passes links, and the requests of links that a core reads, to the async runtime.
-pub(crate) struct Inbox {
+pub(crate) struct Dispatcher {
     /// The channels to the serving tasks, by group.
     groups: RwLock<HashMap<GroupId, mpsc::Sender<Arrived>>>,
     /// The bytes of requests from the cores, and of requests for other groups.
@@ -41,7 +41,7 @@ pub(crate) struct Inbox {
     pub(crate) announced: Notify,
 }
 
-/// Identifies the raft for which an inbox was opened.
+/// Identifies the raft for which a dispatcher was opened.
 pub(crate) struct Opened {
     group: GroupId,
     sender: mpsc::WeakSender<Arrived>,
@@ -77,7 +77,7 @@ impl Drop for Counted {
     }
 }
 
-impl Inbox {
+impl Dispatcher {
     pub(crate) fn new(application: Option<Arc<dyn PeerRequests>>) -> Self {
         let (groups, bytes) = Default::default();
         Self { groups, bytes, application, announced: Notify::new() }
@@ -91,7 +91,7 @@ impl Inbox {
         (opened, arrived)
     }
 
-    /// Does nothing if the inbox was opened for another raft since.
+    /// Does nothing if the dispatcher was opened for another raft since.
     pub(crate) fn close(&self, Opened { group, sender }: Opened) {
         let mut groups = self.groups.write().unwrap_or_else(PoisonError::into_inner);
         let is_current = |own| groups.get(&group).is_some_and(|current| current.same_channel(&own));
@@ -131,14 +131,14 @@ impl Inbox {
     }
 }
 
-impl LinkRuntime for Inbox {
+impl LinkRuntime for Dispatcher {
     /// A core reads the links that are dropped, and offers them again later.
     fn spawn(&self, link: LinkReader) {
         self.send(GroupId(0), Arrived::Link(link));
     }
 }
 
-impl PeerRequests for Inbox {
+impl PeerRequests for Dispatcher {
     fn serve(&self, from: MemberId, body: Bytes, responder: Responder) {
         if let Some((body, responder)) = self.sort(from, body, responder) {
             self.pass_on(GroupId(0), from, body, responder);
@@ -146,10 +146,14 @@ impl PeerRequests for Inbox {
     }
 }
 
-/// Serves the requests for a group with this raft until the inbox is closed for the group, or opened for
+/// Serves the requests for a group with this raft until the dispatcher is closed for the group, or opened for
 /// another raft.
-pub(crate) fn serve<V: Version, M: Member<V>>(inbox: &Arc<Inbox>, group: GroupId, member: M) -> Opened {
-    let (opened, mut arrived) = inbox.open(group);
+pub(crate) fn serve<V: Version, M: Member<V>>(
+    dispatcher: &Arc<Dispatcher>,
+    group: GroupId,
+    member: M,
+) -> Opened {
+    let (opened, mut arrived) = dispatcher.open(group);
     let server = Arc::new(Server {
         member,
         forwarded: Admission::new(),
@@ -157,13 +161,13 @@ pub(crate) fn serve<V: Version, M: Member<V>>(inbox: &Arc<Inbox>, group: GroupId
         is_closed: AtomicBool::new(false),
     });
     // Sockets are read only on tokio. On other runtimes links are dropped, and the cores read them.
-    let (inbox, is_tokio) = (Arc::clone(inbox), tokio::runtime::Handle::try_current().is_ok());
+    let (dispatcher, is_tokio) = (Arc::clone(dispatcher), tokio::runtime::Handle::try_current().is_ok());
     V::spawn(async move {
         let next = |cx: &mut Context<'_>| loop {
             match ready!(arrived.poll_recv(cx)) {
                 Some(Arrived::Request(request)) => return Poll::Ready(Some(request)),
                 Some(Arrived::Link(link)) if is_tokio => {
-                    V::spawn(read_link::<V, M>(Arc::clone(&inbox), Arc::clone(&server), link));
+                    V::spawn(read_link::<V, M>(Arc::clone(&dispatcher), Arc::clone(&server), link));
                 }
                 Some(Arrived::Link(_)) => {}
                 None => return Poll::Ready(None),
@@ -178,7 +182,7 @@ pub(crate) fn serve<V: Version, M: Member<V>>(inbox: &Arc<Inbox>, group: GroupId
 /// Reads a link, and serves its requests in the same task. Reading on another thread would cost two wake-ups
 /// for each request.
 async fn read_link<V: Version, M: Member<V>>(
-    inbox: Arc<Inbox>,
+    dispatcher: Arc<Dispatcher>,
     server: Arc<Server<M, M::SnapshotData>>,
     link: LinkReader,
 ) {
@@ -206,7 +210,7 @@ async fn read_link<V: Version, M: Member<V>>(
             }
         }
         let result = reader.get_mut().read(|body, responder| {
-            if let Some((body, responder)) = inbox.sort(from, body, responder) {
+            if let Some((body, responder)) = dispatcher.sort(from, body, responder) {
                 let bytes = Counted::new(&bytes, body.len());
                 arrived.push_back(Incoming { from, body, responder, _bytes: bytes });
             }
@@ -350,13 +354,13 @@ mod tests {
     use crate::testing::Tested;
 
     #[test]
-    fn a_raft_that_has_stopped_does_not_close_the_inbox_of_its_successor() {
-        let inbox = Inbox::new(None);
-        let (former, of_former) = inbox.open(GroupId(0));
-        let (successor, of_successor) = inbox.open(GroupId(0));
-        inbox.close(former);
+    fn a_raft_that_has_stopped_does_not_close_the_dispatcher_of_its_successor() {
+        let dispatcher = Dispatcher::new(None);
+        let (former, of_former) = dispatcher.open(GroupId(0));
+        let (successor, of_successor) = dispatcher.open(GroupId(0));
+        dispatcher.close(former);
         assert!(of_former.is_closed() && !of_successor.is_closed());
-        inbox.close(successor);
+        dispatcher.close(successor);
         assert!(of_successor.is_closed());
     }
 

@@ -11,11 +11,11 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 
 use super::Arrival;
-use crate::data_path::faults::MessagePath;
-use crate::data_path::peer::PeerShared;
+use crate::data_path::measure::sampler::Sampler;
 use crate::data_path::requests::take_rpc;
-use crate::data_path::sampler::Sampler;
-use crate::data_path::transport::TransportShared;
+use crate::data_path::shared::faults::MessagePath;
+use crate::data_path::shared::peer::PeerShared;
+use crate::data_path::shared::transport::TransportShared;
 use crate::event::RejectReason;
 use crate::id::GroupId;
 use crate::metrics::Stage;

@@ -18,9 +18,9 @@ use std::time::Instant;
 use bytes::Bytes;
 
 use super::{Arrival, Receiver, Recipient, Signals};
-use crate::data_path::peer::PeerShared;
 use crate::data_path::requests::take_rpc;
-use crate::data_path::transport::TransportShared;
+use crate::data_path::shared::peer::PeerShared;
+use crate::data_path::shared::transport::TransportShared;
 use crate::id::MemberId;
 use crate::net::stream_socket::receive_now;
 use crate::net::tls::Opener;

@@ -22,8 +22,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 pub(crate) use self::delivery::Delivery;
-use super::peer::PeerShared;
-use super::transport::TransportShared;
+use crate::data_path::shared::peer::PeerShared;
+use crate::data_path::shared::transport::TransportShared;
 use crate::event::RejectReason;
 use crate::id::MemberId;
 use crate::metrics::Stage;

@@ -4,8 +4,8 @@
 //! can correct that.
 
 use crate::config::Config;
-use crate::data_path::peer::{PeerShared, Role};
 use crate::data_path::requests::{HEAD_OVERHEAD_MAX, fits};
+use crate::data_path::shared::peer::{PeerShared, Role};
 use crate::event::DropReason;
 use crate::id::MemberId;
 use crate::proto::codec::{FrameLimits, Implausible, StreamKind, fits_decoder, screen};

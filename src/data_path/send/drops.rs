@@ -67,12 +67,12 @@ impl Drops {
     /// The number of reported drops, except drops whose reason is not reported to raft.
     pub(crate) fn lost(&self) -> u64 {
         let reported = self.snapshot();
-        let losses = DropReason::EVERY.iter().filter(|reason| reason.is_loss());
+        let losses = DropReason::ALL.iter().filter(|reason| reason.is_loss());
         losses.map(|reason| reported[reason.index()].iter().sum::<u64>()).sum()
     }
 
-    pub(crate) fn snapshot(&self) -> [[u64; MessageClass::ALL.len()]; DropReason::EVERY.len()] {
-        let mut all = [[0; MessageClass::ALL.len()]; DropReason::EVERY.len()];
+    pub(crate) fn snapshot(&self) -> [[u64; MessageClass::ALL.len()]; DropReason::ALL.len()] {
+        let mut all = [[0; MessageClass::ALL.len()]; DropReason::ALL.len()];
         for (reason, class, count) in self.reported.get().into_iter().flat_map(|reported| reported.counts()) {
             all[reason.index()][class.index()] = count;
         }
@@ -116,7 +116,7 @@ mod tests {
     #[test]
     fn drops_that_raft_need_not_know_are_no_losses() {
         let drops = Drops::default();
-        for &reason in DropReason::EVERY {
+        for &reason in DropReason::ALL {
             drops.count_reported(reason, MessageClass::Heartbeat, 1);
         }
         let unreported = [
@@ -128,7 +128,7 @@ mod tests {
             DropReason::GapInEntries,
             DropReason::LacksEntry,
         ];
-        assert_eq!(drops.lost() as usize, DropReason::EVERY.len() - unreported.len());
+        assert_eq!(drops.lost() as usize, DropReason::ALL.len() - unreported.len());
         assert!(unreported.into_iter().all(|reason| !reason.is_loss()));
         assert_eq!(drops.snapshot()[DropReason::Paused.index()][MessageClass::Heartbeat.index()], 1);
     }

@@ -36,15 +36,15 @@ use self::admission::{Queue, check_form, queue};
 use self::drops::ReportTo;
 use self::run::{InRun, Run};
 use self::stream::{Outgoing, Remaining, SendGuard};
-use crate::data_path::faults::MessagePath;
-use crate::data_path::peer::PeerShared;
-use crate::data_path::peer_table::Published;
-use crate::data_path::transport::TransportShared;
+use crate::data_path::shared::faults::MessagePath;
+use crate::data_path::shared::peer::PeerShared;
+use crate::data_path::shared::peer_table::Published;
+use crate::data_path::shared::transport::TransportShared;
 use crate::event::{DropReason, Event};
 use crate::id::MemberId;
 use crate::proto::codec::StreamKind;
 use crate::proto::frame::{Frame, FrameRef};
-use crate::proto::stream::policy::{Batch, GATHER_WAIT_MAX, Sender, Way};
+use crate::proto::stream::policy::{CallShape, GATHER_WAIT_MAX, Sender, Way};
 use crate::raftpb::{ClassCounts, Message, MessageClass, MessageType};
 use crate::runtime::clock;
 use crate::runtime::core::Core;
@@ -332,8 +332,8 @@ impl<'a> SendCall<'a> {
     }
 
     #[inline]
-    fn batch(&self) -> Batch {
-        Batch::of(self.sent.accepted, self.is_fan_out, self.foreign_peers)
+    fn shape(&self) -> CallShape {
+        CallShape::of(self.sent.accepted, self.is_fan_out, self.foreign_peers)
     }
 
     fn finish_stream(&mut self, peer: &Arc<PeerShared>, kind: StreamKind, guard: &mut SendGuard<'_>) {
@@ -342,7 +342,7 @@ impl<'a> SendCall<'a> {
             (None, Some(core)) => Sender::OwnCore { is_first_of_turn: core.begin_batch() },
             (None, None) => {
                 self.foreign_peers += usize::from(mem::replace(&mut self.last_foreign, peer.id) != peer.id);
-                Sender::Thread(self.batch())
+                Sender::Thread(self.shape())
             }
         };
         match guard.finish(sender) {
@@ -393,7 +393,7 @@ impl<'a> SendCall<'a> {
         match 1_u64.checked_shl(to.core.index as u32) {
             Some(bit) => {
                 // The core begins to write while the caller encodes the rest.
-                if self.cores_to_wake & bit == 0 && self.batch() == Batch::WideFanOut {
+                if self.cores_to_wake & bit == 0 && self.shape() == CallShape::WideFanOut {
                     to.core.doorbell.ring();
                 }
                 self.cores_to_wake |= bit;

@@ -12,5 +12,5 @@ mod slow;
 mod tests;
 mod timer;
 
-pub use slow::{Change, SlowFollowers};
-pub use timer::{Answer, AppendTimer, Filter};
+pub(crate) use slow::{Change, SlowFollowers};
+pub(crate) use timer::{Answer, AppendTimer, Filter};

@@ -24,7 +24,7 @@ const RECOVERY_COMPARISONS: u32 = 10;
 
 /// What a comparison has found.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Change {
+pub(crate) enum Change {
     /// The follower has become slow.
     Slow {
         /// The follower's mean time since the previous comparison.
@@ -38,7 +38,7 @@ pub enum Change {
 
 /// Finds the followers that are much slower than the others.
 #[derive(Debug, Default)]
-pub struct SlowFollowers {
+pub(crate) struct SlowFollowers {
     followers: BTreeMap<MemberId, Follower>,
     term: u64,
     next_comparison: Option<Instant>,
@@ -76,7 +76,7 @@ impl Follower {
 impl SlowFollowers {
     /// Counts an ack, and compares the followers if a comparison is due. Forgets followers that are no longer
     /// peers.
-    pub fn handle_answer(
+    pub(crate) fn handle_answer(
         &mut self,
         now: Instant,
         from: MemberId,

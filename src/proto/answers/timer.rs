@@ -14,7 +14,7 @@ pub(super) const ANSWER_TIME_MAX: Duration = Duration::from_secs(60);
 
 /// The ack of a timed append.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub struct Answer {
+pub(crate) struct Answer {
     /// The term of the append and its ack.
     pub term: u64,
     /// The time from the append to its ack.
@@ -25,7 +25,7 @@ pub struct Answer {
 /// share it without a lock: the index that the timer waits for, the maximum while the timer is ready, and 0
 /// while it is idle.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub struct Filter(pub u64);
+pub(crate) struct Filter(pub u64);
 
 impl Filter {
     const IDLE: Self = Self(0);
@@ -33,13 +33,13 @@ impl Filter {
 
     /// True for an append that can be timed, or that repeats entries of the timed append.
     #[inline]
-    pub fn passes_sent(self, message: &Message) -> bool {
+    pub(crate) fn passes_sent(self, message: &Message) -> bool {
         message.index() < self.0 && message.is(MessageType::MsgApp) && !message.entries.is_empty()
     }
 
     /// True for the ack of the timed append, and for a rejection while an append is timed.
     #[inline]
-    pub fn passes_received(self, message: &Message) -> bool {
+    pub(crate) fn passes_received(self, message: &Message) -> bool {
         let is_timing = self != Self::IDLE && self != Self::READY;
         is_timing && message.is(MessageType::MsgAppResp) && (message.index() >= self.0 || message.reject())
     }
@@ -47,7 +47,7 @@ impl Filter {
 
 /// The timer of one follower.
 #[derive(Debug, Default)]
-pub struct AppendTimer {
+pub(crate) struct AppendTimer {
     state: State,
     /// There was a tick since the last measurement was returned.
     is_due: bool,
@@ -69,7 +69,7 @@ enum State {
 
 impl AppendTimer {
     /// The messages that can change the timer's current state.
-    pub const fn filter(&self) -> Filter {
+    pub(crate) const fn filter(&self) -> Filter {
         match self.state {
             State::Idle => Filter::IDLE,
             State::Ready => Filter::READY,
@@ -78,7 +78,7 @@ impl AppendTimer {
     }
 
     /// Requests the next measurement.
-    pub fn handle_tick(&mut self, now: Instant) {
+    pub(crate) fn handle_tick(&mut self, now: Instant) {
         self.is_due = true;
         match self.state {
             State::Timing { since, .. } if now.saturating_duration_since(since) < ANSWER_TIME_MAX => {}
@@ -87,7 +87,7 @@ impl AppendTimer {
     }
 
     /// A message is sent to the follower.
-    pub fn handle_sent(&mut self, now: Instant, message: &Message) {
+    pub(crate) fn handle_sent(&mut self, now: Instant, message: &Message) {
         if !self.filter().passes_sent(message) {
             return;
         }
@@ -104,7 +104,7 @@ impl AppendTimer {
 
     /// Handles a message from the follower. Returns a measurement if one is due and the message acks the
     /// timed append.
-    pub fn handle_received(&mut self, now: Instant, message: &Message) -> Option<Answer> {
+    pub(crate) fn handle_received(&mut self, now: Instant, message: &Message) -> Option<Answer> {
         let State::Timing { term, since, .. } = self.state else { return None };
         if !self.filter().passes_received(message) {
             return None;

@@ -16,43 +16,43 @@ const WAITING_BYTES_MAX: usize = 64 << 20;
 
 /// A number of messages, and their memory.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-pub struct Backlog {
+pub(crate) struct Backlog {
     messages: usize,
     bytes: usize,
 }
 
 impl Backlog {
     /// The limit for one stream.
-    pub const MAX: Self = Self { messages: WAITING_MESSAGES_MAX, bytes: WAITING_BYTES_MAX };
+    pub(crate) const MAX: Self = Self { messages: WAITING_MESSAGES_MAX, bytes: WAITING_BYTES_MAX };
 
     fn of(messages: &[impl Waits]) -> Self {
         Self { messages: messages.len(), bytes: messages.iter().map(Waits::memory).sum() }
     }
 
-    pub const fn bytes(self) -> usize {
+    pub(crate) const fn bytes(self) -> usize {
         self.bytes
     }
 
-    pub const fn plus(self, more: Self) -> Self {
+    pub(crate) const fn plus(self, more: Self) -> Self {
         Self { messages: self.messages + more.messages, bytes: self.bytes + more.bytes }
     }
 
-    pub const fn less(self, less: Self) -> Self {
+    pub(crate) const fn less(self, less: Self) -> Self {
         Self {
             messages: self.messages.saturating_sub(less.messages),
             bytes: self.bytes.saturating_sub(less.bytes),
         }
     }
 
-    pub const fn is_empty(self) -> bool {
+    pub(crate) const fn is_empty(self) -> bool {
         self.messages == 0 || self.bytes == 0
     }
 
-    pub const fn half(self) -> Self {
+    pub(crate) const fn half(self) -> Self {
         Self { messages: self.messages / 2, bytes: self.bytes / 2 }
     }
 
-    pub fn at_least(self, other: Self) -> Self {
+    pub(crate) fn at_least(self, other: Self) -> Self {
         Self { messages: self.messages.max(other.messages), bytes: self.bytes.max(other.bytes) }
     }
 
@@ -63,7 +63,7 @@ impl Backlog {
 }
 
 /// A message that can wait.
-pub trait Waits {
+pub(crate) trait Waits {
     fn memory(&self) -> usize;
 }
 
@@ -82,7 +82,7 @@ impl Waits for Bytes {
 
 /// One waiting list: the messages that were offered to one destination and not taken.
 #[derive(Debug)]
-pub struct Arrivals<T = Message> {
+pub(crate) struct Arrivals<T = Message> {
     waiting: Vec<T>,
     size: Backlog,
     /// When the oldest waiting message was decoded.
@@ -97,7 +97,7 @@ impl<T> Default for Arrivals<T> {
 
 /// Messages that are offered to the application, which takes them from the front.
 #[derive(Debug)]
-pub struct Offer<T = Message> {
+pub(crate) struct Offer<T = Message> {
     /// The messages that have waited, followed by new messages.
     pub messages: Vec<T>,
     count: usize,
@@ -108,25 +108,25 @@ pub struct Offer<T = Message> {
 
 impl<T: Waits> Arrivals<T> {
     /// The number of messages that wait.
-    pub const fn len(&self) -> usize {
+    pub(crate) const fn len(&self) -> usize {
         self.waiting.len()
     }
 
     /// True if the application has accepted all messages.
-    pub const fn is_empty(&self) -> bool {
+    pub(crate) const fn is_empty(&self) -> bool {
         self.waiting.is_empty()
     }
 
-    pub fn last(&self) -> Option<&T> {
+    pub(crate) fn last(&self) -> Option<&T> {
         self.waiting.last()
     }
 
-    pub const fn size(&self) -> Backlog {
+    pub(crate) const fn size(&self) -> Backlog {
         self.size
     }
 
     /// Takes all waiting messages, followed by `batch`. Nothing waits until [`Arrivals::end_offer`].
-    pub fn begin_offer(&mut self, now: Instant, batch: &mut Vec<T>) -> Offer<T> {
+    pub(crate) fn begin_offer(&mut self, now: Instant, batch: &mut Vec<T>) -> Offer<T> {
         let mut messages = std::mem::take(&mut self.waiting);
         if messages.is_empty() {
             std::mem::swap(&mut messages, batch);
@@ -139,7 +139,7 @@ impl<T: Waits> Arrivals<T> {
 
     /// Keeps the messages that the application has left, and returns how many it accepted. If it accepted
     /// all, `batch` gets the memory back.
-    pub fn end_offer(&mut self, offer: Offer<T>, batch: &mut Vec<T>) -> usize {
+    pub(crate) fn end_offer(&mut self, offer: Offer<T>, batch: &mut Vec<T>) -> usize {
         debug_assert!(self.is_empty() && batch.is_empty(), "the offer has all messages");
         let Offer { mut messages, count, waited, since } = offer;
         let taken = count.saturating_sub(messages.len());
@@ -158,7 +158,7 @@ impl<T: Waits> Arrivals<T> {
     }
 
     /// Takes all waiting messages, because they will not be offered again.
-    pub fn drain(&mut self) -> Vec<T> {
+    pub(crate) fn drain(&mut self) -> Vec<T> {
         std::mem::take(self).waiting
     }
 }
@@ -166,7 +166,7 @@ impl<T: Waits> Arrivals<T> {
 impl Arrivals {
     /// Drops messages until both limits hold or one message is left: the least important classes first, and the newest first
     /// within a class. The others keep their order.
-    pub fn limit(&mut self, max: Backlog) -> ClassCounts {
+    pub(crate) fn limit(&mut self, max: Backlog) -> ClassCounts {
         let mut dropped = ClassCounts::default();
         // Usually the newest messages are appends, which go first.
         while self.size.exceeds(max)

@@ -19,9 +19,7 @@
 //! whole queue. `peer/offers.rs` runs step 1 on the core. With `Inputs` the destination is the input queue (`inputs/queue.rs`), which
 //! has limits of its own.
 
-#[doc(hidden)]
-pub mod arrivals;
-#[cfg_attr(not(feature = "io"), allow(dead_code, reason = "only the transport grants credits"))]
+pub(crate) mod arrivals;
 pub(crate) mod credit;
 pub(super) mod hold;
 #[cfg(feature = "io")]

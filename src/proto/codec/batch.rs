@@ -178,12 +178,6 @@ impl Batch {
         }
     }
 
-    #[doc(hidden)]
-    #[deprecated = "renamed to `free_unused`"]
-    pub fn rest(&mut self) {
-        self.free_unused();
-    }
-
     /// Frees the memory if the batch is empty and was not used since the last call.
     pub fn free_unused(&mut self) {
         if !std::mem::take(&mut self.was_used) && self.len == 0 {

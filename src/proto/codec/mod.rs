@@ -13,8 +13,7 @@ mod decode;
 mod dialect;
 mod encode;
 mod limits;
-#[doc(hidden)]
-pub mod link;
+pub(crate) mod link;
 mod memory_check;
 mod message;
 mod msgappv2;
@@ -31,7 +30,7 @@ pub use decode::decode_bare_message;
 pub use dialect::Dialect;
 pub use encode::encode_bare_message;
 pub use limits::{DecodeError, FrameLimits};
-pub use link::EncodedRun;
+pub(crate) use link::EncodedRun;
 #[cfg(feature = "io")]
 pub(crate) use memory_check::fits_decoder;
 pub use message::{MessageDecoder, encode_message};

@@ -12,15 +12,13 @@
 
 mod decoder;
 
-use std::borrow::Borrow;
-
 pub use decoder::MsgAppV2Decoder;
 
 use super::append::{AppendHead, is_plain_append};
 use super::encode::{put_entry_frames, put_entry_front, put_message};
 use super::size::{message_size, message_size_without_entries};
 use super::varint::FieldWriter;
-use super::{Dialect, EncodedRun, Sink};
+use super::{Dialect, Sink};
 use crate::id::MemberId;
 use crate::raftpb::{Entry, Message};
 
@@ -93,18 +91,6 @@ impl MsgAppV2Encoder {
         }
         track.follow_message(message);
         put_message(|size| frame_front(MSG_APP, size), message, track.dialect, sink)
-    }
-
-    /// Always false.
-    #[deprecated = "only links encode runs"]
-    pub const fn may_begin_run<S: Sink>(_: &Message) -> bool {
-        false
-    }
-
-    /// Encodes nothing: use [`MsgAppV2Encoder::encode`].
-    #[deprecated = "only links encode runs"]
-    pub fn encode_run<M: Borrow<Message>, S: Sink>(&mut self, _: &[M], _: &mut S) -> EncodedRun {
-        EncodedRun::default()
     }
 }
 

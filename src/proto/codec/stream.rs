@@ -1,14 +1,13 @@
 //! One type for the codecs of both streams.
 
-use std::borrow::Borrow;
 use std::ops::Range;
 
 use bytes::Bytes;
 
 use super::decode::decode_message;
 use super::{
-    Batch, DecodeError, Dialect, EncodedRun, FrameLimits, MessageDecoder, MsgAppV2Decoder, MsgAppV2Encoder,
-    Sink, StreamKind, encode_message,
+    Batch, DecodeError, Dialect, FrameLimits, MessageDecoder, MsgAppV2Decoder, MsgAppV2Encoder, Sink,
+    StreamKind, encode_message,
 };
 use crate::id::MemberId;
 use crate::raftpb::Message;
@@ -37,12 +36,6 @@ impl Encoder {
             Self::Msgapp(encoder) => encoder.encode(message, sink),
             Self::Message(dialect) => encode_message(message, *dialect, sink),
         }
-    }
-
-    /// Encodes nothing: use [`Encoder::encode`].
-    #[deprecated = "only links encode runs"]
-    pub fn encode_run<M: Borrow<Message>>(&mut self, _: &[M], _: &mut impl Sink) -> EncodedRun {
-        EncodedRun::default()
     }
 
     /// Writes a link heartbeat. Returns its protobuf size, even if its frame is a single byte.

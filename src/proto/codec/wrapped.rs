@@ -107,21 +107,20 @@ impl Part {
     }
 
     /// What a message wraps, and the stream that carries it; `None` for all other messages.
-    pub fn of(message: &Message) -> Option<(Self, StreamKind)> {
+    pub(crate) fn of(message: &Message) -> Option<(Self, StreamKind)> {
         let number = usize::try_from(message.type_number().checked_sub(FIRST_RPC)?).ok()?;
         Some((*Self::ALL.get(number / 2)?, StreamKind::ALL[number % 2]))
     }
 
     /// Wraps a part of the request with this number, between these two members.
-    pub fn message(self, kind: StreamKind, members: [u64; 2], number: u64, body: Bytes) -> Message {
+    pub(crate) fn message(self, kind: StreamKind, members: [u64; 2], number: u64, body: Bytes) -> Message {
         Message { index: Some(number), context: Some(body), ..head(self.type_number(kind), members) }
     }
 }
 
 impl Priority {
     /// The priority of an engine's wrapped message; `None` for all other messages.
-    #[doc(hidden)]
-    pub const fn of(message: &Message) -> Option<Self> {
+    pub(crate) const fn of(message: &Message) -> Option<Self> {
         match message.type_number() {
             URGENT => Some(Self::Urgent),
             BULK => Some(Self::Bulk),
@@ -130,8 +129,7 @@ impl Priority {
     }
 
     /// Wraps the bytes of an engine, between these two members.
-    #[doc(hidden)]
-    pub fn message(self, members: [u64; 2], bytes: Bytes) -> Message {
+    pub(crate) fn message(self, members: [u64; 2], bytes: Bytes) -> Message {
         let number = match self {
             Self::Urgent => URGENT,
             Self::Bulk => BULK,

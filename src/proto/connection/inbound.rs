@@ -2,7 +2,7 @@
 
 /// `S` is the handle of a socket, `L` a link that waits to be read.
 #[derive(Debug)]
-pub struct Inbound<S, L> {
+pub(crate) struct Inbound<S, L> {
     state: State<S, L>,
     retry: Retry<S>,
 }
@@ -35,48 +35,48 @@ impl<S, L> Default for Inbound<S, L> {
 
 impl<S, L> Inbound<S, L> {
     /// The socket that is dialled or read.
-    pub const fn socket(&self) -> Option<&S> {
+    pub(crate) const fn socket(&self) -> Option<&S> {
         match &self.state {
             State::Dialling(socket) | State::Up { socket, .. } => Some(socket),
             State::Down | State::Arrived(_) => None,
         }
     }
 
-    pub const fn is_down(&self) -> bool {
+    pub(crate) const fn is_down(&self) -> bool {
         matches!(self.state, State::Down)
     }
 
-    pub const fn is_link(&self) -> bool {
+    pub(crate) const fn is_link(&self) -> bool {
         matches!(self.state, State::Up { is_link: true, .. })
     }
 
-    pub const fn is_stream(&self) -> bool {
+    pub(crate) const fn is_stream(&self) -> bool {
         matches!(self.state, State::Up { is_link: false, .. })
     }
 
-    pub const fn has_arrived(&self) -> bool {
+    pub(crate) const fn has_arrived(&self) -> bool {
         matches!(self.state, State::Arrived(_))
     }
 
     /// No other dial may begin meanwhile.
-    pub const fn is_retrying(&self) -> bool {
+    pub(crate) const fn is_retrying(&self) -> bool {
         !matches!(self.retry, Retry::None)
     }
 
     /// The socket of the retry, which a link from the peer makes useless.
-    pub const fn retry_socket(&self) -> Option<&S> {
+    pub(crate) const fn retry_socket(&self) -> Option<&S> {
         match &self.retry {
             Retry::Dialling(socket) => Some(socket),
             Retry::None | Retry::Connecting => None,
         }
     }
 
-    pub fn begin_retry(&mut self) {
+    pub(crate) fn begin_retry(&mut self) {
         debug_assert!(self.is_stream() && !self.is_retrying(), "one retry at a time, beside a stream");
         self.retry = Retry::Connecting;
     }
 
-    pub fn end_retry(&mut self) {
+    pub(crate) fn end_retry(&mut self) {
         self.retry = Retry::None;
     }
 
@@ -84,7 +84,7 @@ impl<S, L> Inbound<S, L> {
     ///
     /// # Errors
     /// Returns the socket, to be shut down, if a link has arrived meanwhile.
-    pub fn begin_dial(&mut self, socket: S) -> Result<(), S> {
+    pub(crate) fn begin_dial(&mut self, socket: S) -> Result<(), S> {
         if self.has_arrived() || self.is_link() {
             return Err(socket);
         }
@@ -99,14 +99,14 @@ impl<S, L> Inbound<S, L> {
 
     /// The peer or a retry has dialled a link, which replaces any other connection. Returns the socket to shut down.
     #[must_use]
-    pub fn handle_link(&mut self, link: L) -> Option<S> {
+    pub(crate) fn handle_link(&mut self, link: L) -> Option<S> {
         match std::mem::replace(&mut self.state, State::Arrived(link)) {
             State::Dialling(socket) | State::Up { socket, .. } => Some(socket),
             State::Down | State::Arrived(_) => None,
         }
     }
 
-    pub fn take_arrived(&mut self) -> Option<L> {
+    pub(crate) fn take_arrived(&mut self) -> Option<L> {
         match std::mem::replace(&mut self.state, State::Down) {
             State::Arrived(link) => Some(link),
             other => {
@@ -117,14 +117,14 @@ impl<S, L> Inbound<S, L> {
     }
 
     /// The connection is read from now on.
-    pub fn begin(&mut self, socket: S, is_link: bool) {
+    pub(crate) fn begin(&mut self, socket: S, is_link: bool) {
         debug_assert!(!self.has_arrived(), "a link that has arrived is read first");
         debug_assert!(!matches!(self.state, State::Up { .. }), "one connection is read at a time");
         self.state = State::Up { socket, is_link };
     }
 
     /// The dial has failed, or the connection is not read any more. A link that has arrived stays.
-    pub fn end(&mut self) {
+    pub(crate) fn end(&mut self) {
         if !self.has_arrived() {
             self.state = State::Down;
         }

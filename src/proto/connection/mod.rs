@@ -22,8 +22,9 @@ mod stall;
 #[cfg(feature = "io")]
 pub(crate) mod unreachable;
 
-pub use inbound::Inbound;
-pub use outage::Outage;
-pub use outbound::{Admission, Outbound, Ticket};
-pub use redial::Redial;
-pub use stall::{Retransmitting, Stall};
+pub(crate) use inbound::Inbound;
+pub(crate) use outage::Outage;
+pub(crate) use outbound::{Admission, Outbound};
+pub(crate) use redial::Redial;
+pub use stall::Retransmitting;
+pub(crate) use stall::Stall;

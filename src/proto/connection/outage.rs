@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 /// Paces the POSTs to one peer, and the reports of its lost messages.
 #[derive(Clone, Copy, Debug)]
-pub struct Outage {
+pub(crate) struct Outage {
     interval: Duration,
     /// The earliest time of the next connect; `None` unless the last one has failed.
     next_connect: Option<Instant>,
@@ -17,17 +17,17 @@ pub struct Outage {
 }
 
 impl Outage {
-    pub const fn new(interval: Duration) -> Self {
+    pub(crate) const fn new(interval: Duration) -> Self {
         Self { interval, next_connect: None, next_report: None, owes_report: false }
     }
 
     /// True from a failed connect until the peer is connected.
-    pub const fn is_on(&self) -> bool {
+    pub(crate) const fn is_on(&self) -> bool {
         self.next_connect.is_some()
     }
 
     /// Returns `None` if a POST may connect now, and otherwise the time at which to ask again.
-    pub fn poll_connect(&mut self, now: Instant) -> Option<Instant> {
+    pub(crate) fn poll_connect(&mut self, now: Instant) -> Option<Instant> {
         let at = self.next_connect.as_mut()?;
         if now < *at {
             return Some(*at);
@@ -37,23 +37,23 @@ impl Outage {
     }
 
     /// The connect of a POST has failed.
-    pub fn handle_failed_connect(&mut self, now: Instant) {
+    pub(crate) fn handle_failed_connect(&mut self, now: Instant) {
         self.next_connect.get_or_insert(now + self.interval);
     }
 
     /// A POST has connected, or a stream is up. Returns true if that ends an outage.
-    pub const fn handle_connected(&mut self) -> bool {
+    pub(crate) const fn handle_connected(&mut self) -> bool {
         self.next_report = None;
         self.next_connect.take().is_some()
     }
 
     /// Messages were lost for lack of a connection.
-    pub const fn handle_loss(&mut self) {
+    pub(crate) const fn handle_loss(&mut self) {
         self.owes_report = true;
     }
 
     /// True if the losses so far are to be reported now. Call it after each loss, and at each tick.
-    pub fn poll_report(&mut self, now: Instant) -> bool {
+    pub(crate) fn poll_report(&mut self, now: Instant) -> bool {
         let is_due = self.owes_report && self.next_report.is_none_or(|at| at <= now);
         if is_due {
             self.owes_report = false;

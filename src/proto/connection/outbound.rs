@@ -16,7 +16,7 @@ const REPLACE_PENALTY: Duration = Duration::from_secs(30);
 
 /// `S` is the handle of a socket.
 #[derive(Debug)]
-pub struct Outbound<S> {
+pub(crate) struct Outbound<S> {
     connection: Option<Connection<S>>,
     /// The connection that arrived last. Only that connection waits, so that a member that dials too often
     /// cannot pile connections up.
@@ -49,14 +49,14 @@ enum Phase {
 
 /// Identifies a connection that waits to replace the current one.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub struct Ticket {
+pub(crate) struct Ticket {
     number: u64,
     is_link: bool,
 }
 
 /// Whether a connection may replace the current one.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Admission {
+pub(crate) enum Admission {
     Now,
     /// Ask again at this time.
     At(Instant),
@@ -72,17 +72,17 @@ impl<S> Default for Outbound<S> {
 
 impl<S> Outbound<S> {
     /// The socket of the current connection, in any phase.
-    pub fn socket(&self) -> Option<&S> {
+    pub(crate) fn socket(&self) -> Option<&S> {
         self.connection.as_ref().map(|connection| &connection.socket)
     }
 
     /// True while the connection accepts messages.
-    pub fn is_up(&self) -> bool {
+    pub(crate) fn is_up(&self) -> bool {
         self.connection.as_ref().is_some_and(|connection| connection.phase == Phase::Up)
     }
 
     /// The peer has dialled a connection, which supersedes any waiting connections.
-    pub const fn arrive(&mut self, is_link: bool) -> Ticket {
+    pub(crate) const fn arrive(&mut self, is_link: bool) -> Ticket {
         self.newest += 1;
         Ticket { number: self.newest, is_link }
     }
@@ -93,7 +93,7 @@ impl<S> Outbound<S> {
         self.newest += 1;
     }
 
-    pub fn admit(&self, ticket: Ticket, now: Instant) -> Admission {
+    pub(crate) fn admit(&self, ticket: Ticket, now: Instant) -> Admission {
         if ticket.number != self.newest {
             return Admission::Superseded;
         }
@@ -105,7 +105,7 @@ impl<S> Outbound<S> {
 
     /// Makes a connection the current one, and decides when it may be replaced. It supersedes a connection that waits, whose dial
     /// the peer may have given up long before its turn.
-    pub fn begin(&mut self, socket: S, now: Instant) {
+    pub(crate) fn begin(&mut self, socket: S, now: Instant) {
         debug_assert!(self.connection.is_none(), "the old connection is closed first");
         self.newest += 1;
         self.connection =
@@ -121,7 +121,7 @@ impl<S> Outbound<S> {
     ///
     /// # Panics
     /// Unless the connection has just begun.
-    pub fn open(&mut self, echoes: Option<Echoes>) {
+    pub(crate) fn open(&mut self, echoes: Option<Echoes>) {
         let opening = self.connection.as_mut().filter(|connection| connection.phase == Phase::Opening);
         let connection = opening.expect("a connection is opened once, after it has begun");
         connection.phase = Phase::Up;
@@ -130,7 +130,7 @@ impl<S> Outbound<S> {
 
     /// The peer is stopped: the connection accepts no more messages, and stays open until its last bytes are
     /// written.
-    pub const fn finish(&mut self) {
+    pub(crate) const fn finish(&mut self) {
         if let Some(connection) = &mut self.connection {
             connection.phase = Phase::Ending;
         }
@@ -138,7 +138,7 @@ impl<S> Outbound<S> {
 
     /// Closes the current connection. Returns its socket to one caller only, which reports the messages lost
     /// with it.
-    pub fn close(&mut self) -> Option<S> {
+    pub(crate) fn close(&mut self) -> Option<S> {
         self.connection.take().map(|connection| connection.socket)
     }
 
@@ -148,25 +148,25 @@ impl<S> Outbound<S> {
     /// Some releases of etcd have no read timeout: their reader dials again once it sees that its connection is closed. A reader
     /// that echoes heartbeats needs no such help. Nor does a reader that has dialled since: the member was
     /// restarted, and the silent connection belongs to the previous process.
-    pub fn ends_with_silence(&self, silence: Duration, now: Instant) -> bool {
+    pub(crate) fn ends_with_silence(&self, silence: Duration, now: Instant) -> bool {
         self.connection.as_ref().is_some_and(|connection| {
             connection.echoes.is_none() && now.saturating_duration_since(connection.since) >= silence
         })
     }
 
-    pub fn echoes(&mut self) -> Option<&mut Echoes> {
+    pub(crate) fn echoes(&mut self) -> Option<&mut Echoes> {
         self.connection.as_mut()?.echoes.as_mut()
     }
 
     /// Stores the echo of a link's heartbeats. It is discarded with the connection, because the next
     /// connection counts from the start.
-    pub const fn owe_echo(&mut self, echo: u8) {
+    pub(crate) const fn owe_echo(&mut self, echo: u8) {
         if let Some(connection) = &mut self.connection {
             connection.owed_echo = Some(echo);
         }
     }
 
-    pub fn take_owed_echo(&mut self) -> Option<u8> {
+    pub(crate) fn take_owed_echo(&mut self) -> Option<u8> {
         self.connection.as_mut()?.owed_echo.take()
     }
 }

@@ -22,7 +22,7 @@ const QUICK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Paces the dials of one stream.
 #[derive(Clone, Copy, Debug)]
-pub struct Redial {
+pub(crate) struct Redial {
     interval: Duration,
     dials: Bucket,
     /// The first and the last of the consecutive dials that could not connect.
@@ -34,35 +34,35 @@ pub struct Redial {
 
 impl Redial {
     /// Dials are at least `interval` apart, except for the first two.
-    pub fn new(interval: Duration) -> Self {
+    pub(crate) fn new(interval: Duration) -> Self {
         Self { interval, dials: Bucket::default(), outage: None, quick_pauses: &[], quick_since: None }
     }
 
     /// An established connection has closed.
-    pub fn handle_closed(&mut self, now: Instant) {
+    pub(crate) fn handle_closed(&mut self, now: Instant) {
         if self.quick_since.is_none_or(|since| now >= since + QUICK_INTERVAL) {
             (self.quick_pauses, self.quick_since) = (QUICK_PAUSES_MS, Some(now));
         }
     }
 
     /// A dial has shown whether the peer runs.
-    pub const fn end_quick_dials(&mut self) {
+    pub(crate) const fn end_quick_dials(&mut self) {
         self.quick_pauses = &[];
     }
 
     /// A dial could not connect.
-    pub fn handle_unreachable(&mut self, now: Instant) {
+    pub(crate) fn handle_unreachable(&mut self, now: Instant) {
         self.outage = Some((self.outage.map_or(now, |(first, _)| first), now));
     }
 
     /// Allows no dial for `pause`.
-    pub fn hold(&mut self, now: Instant, pause: Duration) {
+    pub(crate) fn hold(&mut self, now: Instant, pause: Duration) {
         self.dials.hold(now, pause);
     }
 
     /// The earliest time of the next dial. Call it once per dial.
     #[must_use = "wait until then"]
-    pub fn reserve(&mut self, now: Instant) -> Instant {
+    pub(crate) fn reserve(&mut self, now: Instant) -> Instant {
         let Some((pause, rest)) = self.quick_pauses.split_first() else {
             return self.dials.reserve(self.interval, Duration::ZERO, now);
         };
@@ -73,14 +73,14 @@ impl Redial {
     }
 
     /// The end of the idle back-off, if the next dial must wait for it.
-    pub fn idle_until(&self) -> Option<Instant> {
+    pub(crate) fn idle_until(&self) -> Option<Instant> {
         let (first, last) = self.outage?;
         (last.saturating_duration_since(first) >= IDLE_INTERVAL).then(|| last + IDLE_INTERVAL)
     }
 
     /// Returns to the full rate, because a dial has connected, the peer has dialled, or the application needs a stream.
     /// True if that ends a wait for [`Redial::idle_until`].
-    pub fn reset(&mut self) -> bool {
+    pub(crate) fn reset(&mut self) -> bool {
         let was_idle = self.idle_until().is_some();
         self.outage = None;
         was_idle

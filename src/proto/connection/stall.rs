@@ -22,11 +22,12 @@ const TRIAL_MAX: Duration = Duration::from_secs(1);
 pub struct Retransmitting {
     /// The time since the last acknowledgement of any kind.
     pub unacknowledged_for: Duration,
+    /// The smoothed round-trip time.
     pub round_trip: Duration,
 }
 
 #[derive(Debug, Default)]
-pub struct Stall {
+pub(crate) struct Stall {
     since: Option<Instant>,
     /// Since when a second connection is being dialled.
     trial_began: Option<Instant>,
@@ -36,17 +37,17 @@ pub struct Stall {
 }
 
 impl Stall {
-    pub const fn begin_connection(&mut self) {
+    pub(crate) const fn begin_connection(&mut self) {
         self.since = None;
         self.is_outage = false;
     }
 
-    pub const fn is_retransmitting(&self) -> bool {
+    pub(crate) const fn is_retransmitting(&self) -> bool {
         self.since.is_some()
     }
 
     /// Call this every 100 ms while the kernel retransmits, and otherwise a few times a second. Returns true if a second connection must be dialled now.
-    pub fn poll_trial(&mut self, now: Instant, state: Option<Retransmitting>) -> bool {
+    pub(crate) fn poll_trial(&mut self, now: Instant, state: Option<Retransmitting>) -> bool {
         let is_due = self.has_stalled(now, state) && self.trial_began.is_none() && !self.is_outage;
         let begins = is_due && Rule::StalledLinkHasTrial.holds();
         if begins {
@@ -56,7 +57,12 @@ impl Stall {
     }
 
     /// That dial has ended. Returns true if the first connection is dead.
-    pub fn handle_trial(&mut self, now: Instant, is_connected: bool, state: Option<Retransmitting>) -> bool {
+    pub(crate) fn handle_trial(
+        &mut self,
+        now: Instant,
+        is_connected: bool,
+        state: Option<Retransmitting>,
+    ) -> bool {
         debug_assert!(self.trial_began.is_some(), "a trial has begun");
         let is_prompt = self.trial_began.take().is_some_and(|began| now < began + TRIAL_MAX);
         let has_succeeded = is_connected && is_prompt;

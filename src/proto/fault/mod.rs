@@ -13,4 +13,4 @@ mod injection;
 mod queue;
 
 pub use injection::{Fault, Injection, InjectionId, Side};
-pub use queue::{FaultQueue, RULES_MAX, Rule};
+pub(crate) use queue::{FaultQueue, RULES_MAX, Rule};

@@ -9,7 +9,7 @@ use super::injection::{Fault, Injection, InjectionId};
 use crate::proto::frame::Frame;
 use crate::raftpb::MessageClass;
 
-pub const RULES_MAX: usize = 64;
+pub(crate) const RULES_MAX: usize = 64;
 
 /// Maximum number of messages held in one queue, one second at 64,000/s. Further ones are dropped and
 /// reported.
@@ -23,7 +23,7 @@ const REORDER_WAIT: Duration = Duration::from_millis(20);
 
 /// An injection in one queue, with its own random sequence, limit and reorder window.
 #[derive(Clone, Debug)]
-pub struct Rule {
+pub(crate) struct Rule {
     id: InjectionId,
     injection: Arc<Injection>,
     /// Messages affected, in all queues.
@@ -47,7 +47,7 @@ struct Reordered {
 type Scheduled = BTreeMap<(Instant, u64), Frame>;
 
 #[derive(Debug, Default)]
-pub struct FaultQueue {
+pub(crate) struct FaultQueue {
     rules: Vec<Rule>,
     delayed: Scheduled,
     /// Messages that were due during a pause.
@@ -62,7 +62,12 @@ pub struct FaultQueue {
 impl Rule {
     /// `stream` separates the random sequences of queues with the same seed; `count` is shared by all of
     /// them.
-    pub fn new(id: InjectionId, injection: Arc<Injection>, count: Arc<AtomicU64>, stream: u64) -> Self {
+    pub(crate) fn new(
+        id: InjectionId,
+        injection: Arc<Injection>,
+        count: Arc<AtomicU64>,
+        stream: u64,
+    ) -> Self {
         // Mixed once, because otherwise adjacent streams would get the same numbers shifted by one.
         let seed = injection.seed ^ SplitMix64::new(stream).next();
         let remaining = injection.limit.unwrap_or(u64::MAX);
@@ -106,12 +111,12 @@ impl Rule {
 }
 
 impl FaultQueue {
-    pub fn add(&mut self, rule: Rule) {
+    pub(crate) fn add(&mut self, rule: Rule) {
         self.rules.push(rule);
     }
 
     /// Removes a rule. Messages that it held are released by the next [`FaultQueue::poll`].
-    pub fn remove(&mut self, now: Instant, id: InjectionId) {
+    pub(crate) fn remove(&mut self, now: Instant, id: InjectionId) {
         let Some(place) = self.rules.iter().position(|rule| rule.id == id) else { return };
         self.flush(now, place);
         self.rules.remove(place);
@@ -119,16 +124,16 @@ impl FaultQueue {
     }
 
     /// The rules, without the messages that they hold.
-    pub fn rules(&self) -> Vec<Rule> {
+    pub(crate) fn rules(&self) -> Vec<Rule> {
         self.rules.iter().map(|rule| Rule { window: VecDeque::new(), ..rule.clone() }).collect()
     }
 
-    pub fn is_idle(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         self.rules.is_empty() && self.messages == 0
     }
 
     /// Adds a message. Call [`FaultQueue::poll`] for the messages to release.
-    pub fn push(&mut self, now: Instant, message: Frame) {
+    pub(crate) fn push(&mut self, now: Instant, message: Frame) {
         let class = message.class();
         let mut delay = Duration::ZERO;
         let mut copies = 1;
@@ -210,7 +215,7 @@ impl FaultQueue {
     }
 
     #[must_use]
-    pub fn poll(&mut self, now: Instant) -> Vec<Frame> {
+    pub(crate) fn poll(&mut self, now: Instant) -> Vec<Frame> {
         for place in 0..self.rules.len() {
             if self.rules[place].flush_at().is_some_and(|at| at <= now) {
                 self.flush(now, place);
@@ -231,7 +236,7 @@ impl FaultQueue {
     }
 
     /// The next time at which to call [`FaultQueue::poll`].
-    pub fn poll_timeout(&self) -> Option<Instant> {
+    pub(crate) fn poll_timeout(&self) -> Option<Instant> {
         let flushes = self.rules.iter().filter_map(Rule::flush_at);
         let delayed = self.delayed.first_key_value().map(|(key, _)| key.0);
         flushes.chain(delayed).min()
@@ -240,13 +245,13 @@ impl FaultQueue {
     /// Messages dropped since the last call. They are returned because freeing them may run code of the
     /// application, which must not be called from here.
     #[must_use]
-    pub fn take_dropped(&mut self) -> Vec<Frame> {
+    pub(crate) fn take_dropped(&mut self) -> Vec<Frame> {
         std::mem::take(&mut self.dropped)
     }
 
     /// Empties the queue when it is no longer polled: returns the held and the dropped messages.
     #[must_use]
-    pub fn drain(&mut self) -> Vec<Frame> {
+    pub(crate) fn drain(&mut self) -> Vec<Frame> {
         let mut lost = self.take_dropped();
         for rule in &mut self.rules {
             lost.extend(rule.window.drain(..).map(|reordered| reordered.message));

@@ -54,7 +54,7 @@ pub struct Introduction {
 
 /// A request that is rejected. Respond with [`write_refused`](super::write_refused), then close.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub struct Refused {
+pub struct RefusedRequest {
     /// The reason.
     pub refusal: Refusal,
     /// Determines the headers of the response; `None` if the path is unknown or was not read.
@@ -70,12 +70,12 @@ pub fn accept(
     head: &RequestHead<'_>,
     own: &Identity,
     members: &impl Membership,
-) -> Result<Accepted, Refused> {
+) -> Result<Accepted, RefusedRequest> {
     let endpoint = Endpoint::of_path(head.path);
     check(endpoint, head, own, members).map_err(|refusal| {
         let unknown = head.path.rsplit('/').next().filter(|_| refusal == Refusal::SenderNotFound);
         let introduction = introduction(&head.headers, own, unknown);
-        Refused { refusal, endpoint, version_minor: head.version_minor, introduction }
+        RefusedRequest { refusal, endpoint, version_minor: head.version_minor, introduction }
     })
 }
 
@@ -152,7 +152,7 @@ fn has_unix(urls: &PeerUrls) -> bool {
     urls.as_slice().iter().any(|url| url.scheme().is_unix())
 }
 
-impl Refused {
+impl RefusedRequest {
     /// A request whose head is invalid.
     pub const fn bad_head(error: HeadError) -> Self {
         Self { refusal: Refusal::BadHead(error), endpoint: None, version_minor: 1, introduction: None }

@@ -4,7 +4,7 @@
 //! ```text
 //!   client                                     server
 //!   write_stream_request ──GET /raft/stream/..──▶ accept ──▶ Accepted::Stream: attach
-//!   judge ◀──200, body stays open─────────────────┘    └──▶ Refused: write, close
+//!   judge ◀──200, body stays open─────────────────┘    └──▶ RefusedRequest: write, close
 //!     └──▶ Established, or DialRefusal
 //! ```
 
@@ -17,9 +17,11 @@ mod response;
 #[cfg(feature = "io")]
 pub(crate) mod start;
 
+#[doc(inline)]
+pub use super::snapshot::SnapshotIdentity;
 #[cfg(test)]
 pub(in crate::proto) use accept::tests;
-pub use accept::{Accepted, Introduction, Membership, Refused, accept};
+pub use accept::{Accepted, Introduction, Membership, RefusedRequest, accept};
 pub use endpoint::Endpoint;
 pub use judge::{DIAL_BODY_BYTES_MAX, DialRefusal, Established, judge, needs_body};
 #[cfg(feature = "io")]

@@ -4,7 +4,7 @@ use crate::proto::http::head::{HeadWriter, name};
 use crate::proto::link::LINK_OPTION;
 use crate::proto::stream::CONNECTION_OPTION;
 
-use super::{Endpoint, Identity, Refused};
+use super::{Endpoint, Identity, RefusedRequest};
 
 /// The head of the response to an accepted stream request; frames follow in the body.
 ///
@@ -70,7 +70,7 @@ pub fn write_snapshot_offset(
 
 /// The complete response to a rejected request; empty if the connection is closed silently. It always announces
 /// the end of the connection because the rest of the request is never read.
-pub fn write_refused(out: &mut Vec<u8>, refused: &Refused, own: &Identity, now_unix_s: u64) {
+pub fn write_refused(out: &mut Vec<u8>, refused: &RefusedRequest, own: &Identity, now_unix_s: u64) {
     let refusal = &refused.refusal;
     if refusal.is_silent() {
         return;
@@ -109,7 +109,7 @@ mod tests {
     }
 
     fn refused(refusal: Refusal, endpoint: Option<Endpoint>) -> String {
-        let refused = Refused { refusal, endpoint, version_minor: 1, introduction: None };
+        let refused = RefusedRequest { refusal, endpoint, version_minor: 1, introduction: None };
         written(|out| write_refused(out, &refused, &own(), NOW))
     }
 

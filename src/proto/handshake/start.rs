@@ -21,7 +21,7 @@ pub(crate) fn start_of(head: WholeHead<'_>) -> Option<u64> {
 }
 
 /// The value of the first field with this name, for the rare fields that a parsed head leaves out.
-pub(crate) fn field_of<'a>(head: &'a [u8], wanted: &str) -> Option<&'a str> {
+fn field_of<'a>(head: &'a [u8], wanted: &str) -> Option<&'a str> {
     head.split(|byte| *byte == b'\n').find_map(|line| {
         let (name, value) = std::str::from_utf8(line).ok()?.split_once(':')?;
         name.eq_ignore_ascii_case(wanted).then_some(value.trim())

@@ -207,11 +207,6 @@ impl BodyDecoder {
         Ok(state)
     }
 
-    /// True if the received data ends with a complete chunk, of which at most the line feed is missing.
-    pub const fn is_between_chunks(&self) -> bool {
-        matches!(self.at, At::ChunkLf | At::Size { digits: 0, .. })
-    }
-
     /// Whether the body continues.
     pub const fn state(&self) -> BodyState {
         if matches!(self.at, At::Done) { BodyState::Ended } else { BodyState::Open }
@@ -313,20 +308,6 @@ mod tests {
     fn chunked(wire: &[u8]) -> (Result<BodyState, BodyError>, Vec<u8>) {
         let (result, payload, _) = decode(Framing::Chunked, wire);
         (result, payload)
-    }
-
-    #[test]
-    fn is_between_chunks_allows_a_missing_line_feed() {
-        let wire = b"3\r\nabc\r\n2\r\nde\r\n";
-        let is_between = |bytes: usize| {
-            let mut decoder = BodyDecoder::new(Framing::Chunked);
-            let mut marks = Marks { filled: bytes, ..Marks::default() };
-            decoder.advance(&mut wire[..bytes].to_vec(), &mut marks).expect("it is well-formed");
-            decoder.is_between_chunks()
-        };
-        let between: Vec<_> = (0..=wire.len()).filter(|&bytes| is_between(bytes)).collect();
-        assert_eq!(between, [0, 7, 8, 14, 15]);
-        assert!(!BodyDecoder::new(Framing::UntilClose).is_between_chunks());
     }
 
     #[test]

@@ -7,14 +7,14 @@ const SECOND: Duration = Duration::from_secs(1);
 /// A token bucket that starts full. Its only state is the time at which it will be full again, so each call decides how
 /// fast it fills and how much it holds.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Bucket {
+pub(crate) struct Bucket {
     /// `None` before the first token was taken.
     full_at: Option<Instant>,
 }
 
 impl Bucket {
     /// Takes a token if there is one. The bucket holds the tokens of one second.
-    pub fn take(&mut self, per_second: u32, now: Instant) -> bool {
+    pub(crate) fn take(&mut self, per_second: u32, now: Instant) -> bool {
         let has_token = self.has_token(per_second, now);
         if has_token {
             self.full_at = Some(self.full_at(now) + SECOND / per_second);
@@ -29,14 +29,14 @@ impl Bucket {
     /// Takes the tokens that refill in `cost`, even if that overdraws the bucket. Returns the time to wait
     /// for: `now`, unless the bucket lacks more tokens than refill in `burst`.
     #[must_use = "wait until then"]
-    pub fn reserve(&mut self, cost: Duration, burst: Duration, now: Instant) -> Instant {
+    pub(crate) fn reserve(&mut self, cost: Duration, burst: Duration, now: Instant) -> Instant {
         let full_at = self.full_at(now);
         self.full_at = Some(full_at + cost);
         full_at.checked_sub(burst).map_or(now, |at| at.max(now))
     }
 
     /// Empties the bucket until `now + pause`.
-    pub fn hold(&mut self, now: Instant, pause: Duration) {
+    pub(crate) fn hold(&mut self, now: Instant, pause: Duration) {
         self.full_at = Some(self.full_at(now).max(now + pause));
     }
 

@@ -26,7 +26,7 @@ const SENDERS_MAX: usize = 2048;
 
 /// How the address of a connection relates to the known members.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
-pub enum Standing {
+pub(crate) enum Standing {
     /// The address of a known member. Failures from other addresses do not lock it out.
     MemberAddress,
     OtherAddress,
@@ -43,7 +43,7 @@ pub enum Standing {
 /// sender can claim to be a known member. So requests from the member's own addresses and requests from
 /// elsewhere have separate buckets, and a false claim from elsewhere takes nothing from the member.
 #[derive(Clone, Debug, Default)]
-pub struct HandshakeLimiter {
+pub(crate) struct HandshakeLimiter {
     total: Bucket,
     /// Full buckets may be omitted.
     senders: HashMap<Sender, Bucket>,
@@ -56,7 +56,7 @@ impl HandshakeLimiter {
     /// `member` is the known peer that the request names, if any. `standing` says whether `address` belongs
     /// to that peer or, if none is named, to any peer.
     #[must_use = "a failure beyond the limits gets no response"]
-    pub fn answers(
+    pub(crate) fn answers(
         &mut self,
         address: IpAddr,
         member: Option<MemberId>,

@@ -14,9 +14,10 @@ mod bucket;
 mod handshakes;
 mod slots;
 
-pub use bucket::Bucket;
-pub use handshakes::{HandshakeLimiter, Standing};
-pub use slots::{NoSlot, Slots};
+pub(crate) use bucket::Bucket;
+pub(crate) use handshakes::{HandshakeLimiter, Standing};
+pub use slots::NoSlot;
+pub(crate) use slots::Slots;
 
 use std::net::{IpAddr, Ipv6Addr};
 
@@ -24,7 +25,7 @@ use crate::id::MemberId;
 
 /// The sender of a request, whose requests are limited together.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
-pub enum Sender {
+pub(crate) enum Sender {
     /// A member that the application knows, according to the request. Any sender can claim to be a member, so requests from
     /// other addresses than the member's do not take its slots.
     Member(MemberId, Standing),
@@ -35,7 +36,7 @@ pub enum Sender {
 
 impl Sender {
     /// The unknown sender at this address.
-    pub fn at(address: IpAddr) -> Self {
+    pub(crate) fn at(address: IpAddr) -> Self {
         Self::Address(match address.to_canonical() {
             IpAddr::V6(v6) => Ipv6Addr::from_bits(v6.to_bits() >> 64 << 64).into(),
             v4 => v4,

@@ -15,7 +15,7 @@ pub enum NoSlot {
 
 /// A limited number of slots in total, and for each key `K`. `H` identifies a holder within its key.
 #[derive(Clone, Debug)]
-pub struct Slots<K, H = ()> {
+pub(crate) struct Slots<K, H = ()> {
     total_max: usize,
     key_max: usize,
     /// Oldest first.
@@ -23,12 +23,12 @@ pub struct Slots<K, H = ()> {
 }
 
 impl<K: Eq, H: Eq> Slots<K, H> {
-    pub const fn new(total_max: usize, key_max: usize) -> Self {
+    pub(crate) const fn new(total_max: usize, key_max: usize) -> Self {
         Self { total_max, key_max, taken: VecDeque::new() }
     }
 
     /// Takes a slot, if there is one. Call [`Slots::leave`] afterwards.
-    pub fn enter(&mut self, key: K, holder: H) -> Result<(), NoSlot> {
+    pub(crate) fn enter(&mut self, key: K, holder: H) -> Result<(), NoSlot> {
         if self.of_key(&key) >= self.key_max {
             return Err(NoSlot::SamePeer);
         }
@@ -43,7 +43,7 @@ impl<K: Eq, H: Eq> Slots<K, H> {
     /// too many, otherwise the oldest of all. So a flood of idle connections evicts itself first, and a
     /// member that sends its request immediately completes the handshake before it can be evicted.
     #[must_use = "this connection must be closed"]
-    pub fn displace(&mut self, key: K, holder: H) -> Option<H> {
+    pub(crate) fn displace(&mut self, key: K, holder: H) -> Option<H> {
         let loser = if self.of_key(&key) >= self.key_max {
             self.taken.iter().position(|(other, _)| *other == key)
         } else {
@@ -55,7 +55,7 @@ impl<K: Eq, H: Eq> Slots<K, H> {
     }
 
     /// Frees a slot, if the holder still has it.
-    pub fn leave(&mut self, key: &K, holder: &H) {
+    pub(crate) fn leave(&mut self, key: &K, holder: &H) {
         let at = self.taken.iter().position(|(other, of_other)| other == key && of_other == holder);
         at.and_then(|at| self.taken.remove(at));
     }

@@ -37,7 +37,7 @@ pub enum NoLinkReason {
 
 /// The outcome of the offers for one kind of link since such a link was last up.
 #[derive(Debug, Default)]
-pub struct Fallback {
+pub(crate) struct Fallback {
     reason: Option<NoLinkReason>,
     needs_stream: bool,
     pause: Duration,
@@ -48,12 +48,12 @@ pub struct Fallback {
 
 impl Fallback {
     /// Whether a member without a connection offers a link.
-    pub const fn offers(&self) -> bool {
+    pub(crate) const fn offers(&self) -> bool {
         !self.needs_stream
     }
 
     /// An offer has not led to a link.
-    pub fn handle_failure(&mut self, reason: NoLinkReason, now: Instant) {
+    pub(crate) fn handle_failure(&mut self, reason: NoLinkReason, now: Instant) {
         self.reason = Some(reason);
         self.needs_stream = reason != NoLinkReason::NotConfirmed;
         let pause = if reason == NoLinkReason::Proxied { PROXY_PAUSE } else { self.pause.max(PAUSE_MIN) };
@@ -61,18 +61,18 @@ impl Fallback {
     }
 
     /// A retry has got a stream. Its server closes the old stream, so that stream lasts only if the response was changed on its way.
-    pub fn handle_unconfirmed_retry(&mut self, now: Instant) {
+    pub(crate) fn handle_unconfirmed_retry(&mut self, now: Instant) {
         self.handle_failure(NoLinkReason::Proxied, now);
         self.needs_stream = false;
     }
 
     /// A request for a stream has timed out. The server delays streams that were replaced too often, but not links.
-    pub const fn handle_stream_timeout(&mut self) {
+    pub(crate) const fn handle_stream_timeout(&mut self) {
         self.needs_stream = false;
     }
 
     /// True if a retry begins now. Call it while a stream is up and no retry is in progress.
-    pub fn poll_retry(&mut self, now: Instant) -> bool {
+    pub(crate) fn poll_retry(&mut self, now: Instant) -> bool {
         // A server that does not confirm the offer would replace the stream.
         let is_due =
             self.reason != Some(NoLinkReason::NotConfirmed) && self.retry_at.is_none_or(|at| at <= now);
@@ -90,7 +90,7 @@ impl Fallback {
     }
 
     /// The reason to report, once. Call it while a stream is up.
-    pub fn poll_report(&mut self, now: Instant) -> Option<NoLinkReason> {
+    pub(crate) fn poll_report(&mut self, now: Instant) -> Option<NoLinkReason> {
         let reason = self.reason.filter(|_| self.reason != self.reported)?;
         if now < *self.report_at.get_or_insert(now + REPORT_DELAY) {
             return None;

@@ -10,9 +10,8 @@ mod fallback;
 #[cfg(feature = "io")]
 pub(crate) mod processes;
 
-pub use fallback::{Fallback, NoLinkReason};
-
-pub use super::frame::Part;
+pub(crate) use fallback::Fallback;
+pub use fallback::NoLinkReason;
 
 use std::time::Instant;
 
@@ -21,11 +20,11 @@ use super::compression;
 use crate::id::MemberId;
 
 /// An option of `Connection`: offered by the client, confirmed by the server. etcd ignores it.
-pub const LINK_OPTION: &str = "raftring-link";
+pub(crate) const LINK_OPTION: &str = "raftring-link";
 
 /// The links of one kind between the local member and one peer.
 #[derive(Debug)]
-pub struct Negotiation {
+pub(crate) struct Negotiation {
     /// The local member has the lower id.
     chooses: bool,
     start: u64,
@@ -43,7 +42,7 @@ pub struct Negotiation {
 
 impl Negotiation {
     /// `start` is the random number that the transport has chosen.
-    pub fn new(local: MemberId, remote: MemberId, start: u64) -> Self {
+    pub(crate) fn new(local: MemberId, remote: MemberId, start: u64) -> Self {
         Self {
             chooses: local.0 < remote.0,
             start,
@@ -56,7 +55,7 @@ impl Negotiation {
     }
 
     /// Tells the peer that the local member takes the bytes of an engine.
-    pub const fn announce_engine(&mut self) {
+    pub(crate) const fn announce_engine(&mut self) {
         self.features |= ENGINE | CREDITS;
     }
 
@@ -67,7 +66,7 @@ impl Negotiation {
     }
 
     /// The hello of a client whose offer was confirmed; `None` if a link is up already.
-    pub fn begin_dial(&mut self) -> Option<Hello> {
+    pub(crate) fn begin_dial(&mut self) -> Option<Hello> {
         if self.current.is_some() {
             return None;
         }
@@ -76,14 +75,14 @@ impl Negotiation {
     }
 
     /// The server has responded to the client's hello: the link is up. Returns its number.
-    pub fn handle_answer(&mut self, theirs: &Hello) -> u64 {
+    pub(crate) fn handle_answer(&mut self, theirs: &Hello) -> u64 {
         self.is_dialling = false;
         self.begin(theirs);
         self.links
     }
 
     /// No hello came back. That is not a failure if the server has declined, or another link is up.
-    pub fn handle_failure(&mut self, is_declined: bool, now: Instant) {
+    pub(crate) fn handle_failure(&mut self, is_declined: bool, now: Instant) {
         self.is_dialling = false;
         if !is_declined && self.current.is_none() {
             self.fallback.handle_failure(NoLinkReason::HelloFailed, now);
@@ -95,7 +94,7 @@ impl Negotiation {
     ///
     /// # Errors
     /// The reason for an `end` frame, if the local member prefers another connection.
-    pub fn accept(&mut self, theirs: &Hello) -> Result<Hello, &'static str> {
+    pub(crate) fn accept(&mut self, theirs: &Hello) -> Result<Hello, &'static str> {
         if self.chooses && self.is_dialling {
             return Err("a dial in the other direction is under way");
         }
@@ -107,18 +106,18 @@ impl Negotiation {
         Ok(self.hello())
     }
 
-    pub const fn end(&mut self, number: u64) {
+    pub(crate) const fn end(&mut self, number: u64) {
         if self.links == number {
             self.current = None;
         }
     }
 
     /// True while the link with this number is the one to use.
-    pub const fn is_current(&self, number: u64) -> bool {
+    pub(crate) const fn is_current(&self, number: u64) -> bool {
         self.is_up() && self.links == number
     }
 
-    pub const fn is_up(&self) -> bool {
+    pub(crate) const fn is_up(&self) -> bool {
         self.current.is_some()
     }
 

@@ -9,50 +9,38 @@ use std::time::Duration;
 
 use crate::buf::{Chain, Pool};
 use crate::proto::codec::{Dialect, Sink, encode_bare_message, message_size};
-use crate::proto::handshake::{Identity, Precondition, loggable, write_pipeline_request};
+use crate::proto::handshake::{Identity, Precondition, loggable};
 use crate::proto::http::head::ResponseHead;
-use crate::proto::peer_url::PeerUrl;
-use crate::proto::stream::{BodyFraming, Outbox};
+use crate::proto::stream::{BodyFraming, WriteBuffer};
 use crate::raftpb::Message;
 
 /// Maximum of messages queued for one peer: etcd's `pipelineBufSize`.
-pub const PIPELINE_MESSAGES_MAX: usize = 64;
+pub(crate) const PIPELINE_MESSAGES_MAX: usize = 64;
 
 /// Maximum of concurrent POSTs to one peer: etcd's `connPerPipeline`.
-pub const POSTS_IN_FLIGHT_MAX: usize = 4;
+pub(crate) const POSTS_IN_FLIGHT_MAX: usize = 4;
 
 /// A connection that was idle for this long is closed and not reused. etcd's server closes idle connections
 /// after 5 s, and a request written at that moment is lost.
-pub const POST_IDLE_MAX: Duration = Duration::from_secs(4);
+pub(crate) const POST_IDLE_MAX: Duration = Duration::from_secs(4);
 
 /// Timeout for the response after the body was written. etcd waits forever, and its `Process` may take 7 s
 /// for a proposal.
-pub const POST_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const POST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Maximum time between two reads of the body of a `POST /raft`: etcd's read deadline.
-pub const POST_READ_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const POST_READ_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Within any window of this length the body must average 1 KiB/s, so that a trickle does not occupy memory
 /// for long.
-pub const POST_STALL_TIMEOUT: Duration = Duration::from_secs(30);
+pub(crate) const POST_STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How much of a response's body is read; etcd's bodies are single sentences.
-pub const POST_ANSWER_BYTES_MAX: usize = 4 << 10;
+pub(crate) const POST_ANSWER_BYTES_MAX: usize = 4 << 10;
 
-/// The complete request that posts `message` to the server at `url`, and the protobuf size of its body, which
-/// the statistics count. Large payloads are taken by reference.
-pub fn write_post(
-    own: &Identity,
-    url: &PeerUrl,
-    message: &Message,
-    dialect: Dialect,
-    pool: &Pool,
-) -> (Chain, usize) {
-    write_post_with(message, dialect, pool, |head, length| write_pipeline_request(head, own, url, length))
-}
-
-/// Like [`write_post`]. `write_head` gets the length of the body.
-pub(crate) fn write_post_with(
+/// The complete request that posts `message`, and the protobuf size of its body, which the statistics count. Large payloads
+/// are taken by reference. `write_head` gets the length of the body.
+pub(crate) fn write_post(
     message: &Message,
     dialect: Dialect,
     pool: &Pool,
@@ -62,10 +50,10 @@ pub(crate) fn write_post_with(
     let mut head = Vec::with_capacity(512);
     write_head(&mut head, size as u64);
     // With a declared length the body needs no framing.
-    let mut outbox = Outbox::new(pool.clone(), BodyFraming::UntilClose);
-    outbox.put_slice(&head);
-    encode_bare_message(message, dialect, &mut outbox);
-    (outbox.flush(), size)
+    let mut write_buffer = WriteBuffer::new(pool.clone(), BodyFraming::UntilClose);
+    write_buffer.put_slice(&head);
+    encode_bare_message(message, dialect, &mut write_buffer);
+    (write_buffer.flush(), size)
 }
 
 /// Why a posted message was not accepted, as reported by the server or an intermediary.
@@ -96,7 +84,7 @@ pub enum PostRefusal {
 ///
 /// # Errors
 /// Every status except 204.
-pub fn judge_post(head: &ResponseHead<'_>, body: &[u8], own: &Identity) -> Result<(), PostRefusal> {
+pub(crate) fn judge_post(head: &ResponseHead<'_>, body: &[u8], own: &Identity) -> Result<(), PostRefusal> {
     if head.status == 412 {
         return Err(PostRefusal::Precondition(Precondition::of_text(body)));
     }
@@ -132,7 +120,9 @@ mod tests {
     use super::*;
     use crate::proto::codec::VecSink;
     use crate::proto::handshake::tests::own;
+    use crate::proto::handshake::write_pipeline_request;
     use crate::proto::http::head::{Framing, PeerHeaders};
+    use crate::proto::peer_url::PeerUrl;
     use crate::raftpb::Entry;
     use bytes::Bytes;
 
@@ -145,7 +135,9 @@ mod tests {
                 let data = Some(Bytes::from(vec![b'x'; bytes]));
                 let entries = vec![Entry { data, ..Entry::default() }];
                 let message = Message { to: Some(2), from: Some(1), entries, ..Message::default() };
-                let (chain, size) = write_post(&own(), &url, &message, dialect, &pool);
+                let (chain, size) = write_post(&message, dialect, &pool, |head, length| {
+                    write_pipeline_request(head, &own(), &url, length)
+                });
                 let mut body = VecSink::default();
                 encode_bare_message(&message, dialect, &mut body);
                 let mut whole = Vec::new();
@@ -163,7 +155,9 @@ mod tests {
         let data = Bytes::from(vec![7; 1 << 20]);
         let entries = vec![Entry { data: Some(data.clone()), ..Entry::default() }];
         let message = Message { entries, ..Message::default() };
-        let (chain, _) = write_post(&own(), &url, &message, Dialect::default(), &pool);
+        let (chain, _) = write_post(&message, Dialect::default(), &pool, |head, length| {
+            write_pipeline_request(head, &own(), &url, length)
+        });
         assert!(chain.slices().any(|slice| slice.as_ptr() == data.as_ptr() && slice.len() == data.len()));
     }
 

@@ -11,10 +11,8 @@
 
 mod prober;
 
-pub use prober::{
-    ANSWER_BYTES_MAX, Look, PROBE_INTERVAL, ProbeStats, Prober, Warning, parse_probe_answer,
-    write_probe_answer,
-};
+pub(crate) use prober::{ANSWER_BYTES_MAX, PROBE_INTERVAL, Prober, parse_probe_answer};
+pub use prober::{ProbeStats, Warning, write_probe_answer};
 
 use std::fmt;
 

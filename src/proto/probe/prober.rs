@@ -11,7 +11,7 @@ use crate::proto::http::head::{HeadWriter, name};
 
 /// Time between two probes: etcd's read timeout of 5 s less one second, so that a reused connection stays
 /// open.
-pub const PROBE_INTERVAL: Duration = Duration::from_secs(4);
+pub(crate) const PROBE_INTERVAL: Duration = Duration::from_secs(4);
 
 /// Time until the monitor's first check, and between checks while the member is unhealthy.
 const LOOK_SOON: Duration = Duration::from_secs(5);
@@ -26,7 +26,7 @@ const ERROR_BYTES_MAX: usize = 256;
 
 /// Schedule and results of one prober, with one probe at a time, which times out after one interval.
 #[derive(Clone, Debug)]
-pub struct Prober {
+pub(crate) struct Prober {
     interval: Duration,
     next_at: Instant,
     began: Option<Instant>,
@@ -57,7 +57,7 @@ pub struct ProbeStats {
 }
 
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub struct Look {
+pub(crate) struct Look {
     /// Smoothed round trip, for the histogram; also if the member is unhealthy.
     pub round_trip: Duration,
     /// The most important warning for the operator.
@@ -82,7 +82,7 @@ pub enum Warning {
 
 impl Prober {
     /// Starts at `now`: the first probe follows an `interval` later.
-    pub fn new(interval: Duration, now: Instant) -> Self {
+    pub(crate) fn new(interval: Duration, now: Instant) -> Self {
         Self {
             interval,
             next_at: now + interval,
@@ -94,24 +94,24 @@ impl Prober {
         }
     }
 
-    pub fn is_due(&self, now: Instant) -> bool {
+    pub(crate) fn is_due(&self, now: Instant) -> bool {
         self.began.is_none() && now >= self.next_at
     }
 
     /// Begins a probe, and returns the index of the URL to use, of `urls` in total, which must not be 0.
-    pub fn begin(&mut self, urls: usize, now: Instant) -> usize {
+    pub(crate) fn begin(&mut self, urls: usize, now: Instant) -> usize {
         self.began = Some(now);
         self.url % urls
     }
 
     /// When the probe that began at `now` times out.
-    pub fn deadline(&self, now: Instant) -> Instant {
+    pub(crate) fn deadline(&self, now: Instant) -> Instant {
         now + self.interval
     }
 
     /// A response arrived with the member's clock `theirs`; the local clock showed `wall` at `now`. Returns true if
     /// the member was not known to be healthy.
-    pub fn handle_success(&mut self, theirs: WallTime, now: Instant, wall: WallTime) -> bool {
+    pub(crate) fn handle_success(&mut self, theirs: WallTime, now: Instant, wall: WallTime) -> bool {
         let round_trip = now.saturating_duration_since(self.began.unwrap_or(now));
         self.end(now);
         let stats = &mut self.stats;
@@ -128,7 +128,7 @@ impl Prober {
 
     /// The probe failed: the next probe goes to the next URL. Returns true if the member was not known to be
     /// unhealthy.
-    pub fn handle_failure(&mut self, error: &str, now: Instant) -> bool {
+    pub(crate) fn handle_failure(&mut self, error: &str, now: Instant) -> bool {
         self.end(now);
         self.url = self.url.wrapping_add(1);
         let stats = &mut self.stats;
@@ -148,7 +148,7 @@ impl Prober {
 
     /// Returns the monitor's findings if a check is due. There are none before the first probe has completed,
     /// which etcd treats as unhealthy.
-    pub fn look(&mut self, now: Instant) -> Option<Look> {
+    pub(crate) fn look(&mut self, now: Instant) -> Option<Look> {
         if now < self.look_at {
             return None;
         }
@@ -165,7 +165,7 @@ impl Prober {
         Some(Look { round_trip: stats.round_trip, warning })
     }
 
-    pub const fn stats(&self) -> &ProbeStats {
+    pub(crate) const fn stats(&self) -> &ProbeStats {
         &self.stats
     }
 }
@@ -175,7 +175,7 @@ fn truncated(error: &str) -> String {
 }
 
 /// How much of a response's body is read. It has about fifty bytes, and this fits the smallest block.
-pub const ANSWER_BYTES_MAX: usize = 2 << 10;
+pub(crate) const ANSWER_BYTES_MAX: usize = 2 << 10;
 
 /// Writes the complete response to a probe at `now`; for a HEAD without the body.
 pub fn write_probe_answer(
@@ -203,7 +203,7 @@ pub fn write_probe_answer(
 ///
 /// # Errors
 /// Why the response does not prove that the member is healthy.
-pub fn parse_probe_answer(body: &[u8]) -> Result<WallTime, &'static str> {
+pub(crate) fn parse_probe_answer(body: &[u8]) -> Result<WallTime, &'static str> {
     let object: Map<String, Value> =
         serde_json::from_slice(body).map_err(|_| "the response is not a JSON object")?;
     let (mut ok, mut now) = (None, None);

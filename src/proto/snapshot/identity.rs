@@ -11,7 +11,7 @@
 
 use std::fmt;
 
-use sha1::{Digest, Sha1};
+use sha1_smol::Sha1;
 
 /// Length of the tag. SHA-1 is used to distinguish snapshots, not for security.
 const TAG_BYTES: usize = 20;
@@ -29,12 +29,13 @@ impl SnapshotIdentity {
     /// message as sent.
     pub fn new(size: u64, source_tag: &[u8], envelope: &[u8]) -> Self {
         let mut hash = Sha1::new();
-        hash.update((source_tag.len() as u64).to_be_bytes());
+        hash.update(&(source_tag.len() as u64).to_be_bytes());
         hash.update(source_tag);
         hash.update(envelope);
-        Self { size, tag: hash.finalize().into() }
+        Self { size, tag: hash.digest().bytes() }
     }
 
+    /// The size of the database.
     pub const fn size(&self) -> u64 {
         self.size
     }
@@ -59,7 +60,7 @@ impl fmt::Display for SnapshotIdentity {
 }
 
 /// Parses the value of `X-Raftring-Snapshot-Offset`; `None` if it is not a number.
-pub fn parse_offset(text: &str) -> Option<u64> {
+pub(crate) fn parse_offset(text: &str) -> Option<u64> {
     // `u64::from_str` accepts a leading `+`.
     text.parse().ok().filter(|_| !text.starts_with('+'))
 }

@@ -16,18 +16,18 @@ const SYNC_BYTES_PER_SECOND: u64 = 8 << 20;
 /// Monitors the progress of one transfer. When `RATE_BYTES_MIN * timeout` bytes were transferred, a new
 /// window begins; a window that expires aborts the transfer.
 #[derive(Clone, Debug)]
-pub struct Stall {
+pub(crate) struct Stall {
     timeout: Duration,
     since: Instant,
     bytes: u64,
 }
 
 impl Stall {
-    pub const fn new(timeout: Duration, now: Instant) -> Self {
+    pub(crate) const fn new(timeout: Duration, now: Instant) -> Self {
         Self { timeout, since: now, bytes: 0 }
     }
 
-    pub fn handle_bytes(&mut self, bytes: usize, now: Instant) {
+    pub(crate) fn handle_bytes(&mut self, bytes: usize, now: Instant) {
         self.bytes += bytes as u64;
         if self.bytes >= RATE_BYTES_MIN * self.timeout.as_secs().max(1) {
             self.restart(now);
@@ -35,24 +35,24 @@ impl Stall {
     }
 
     /// Starts a new window: the local side delayed the transfer until `now`.
-    pub const fn restart(&mut self, now: Instant) {
+    pub(crate) const fn restart(&mut self, now: Instant) {
         self.since = now;
         self.bytes = 0;
     }
 
     /// Extends the window by a time in which the local side waited. Bytes already transferred still count,
     /// because a short wait with each piece must not start a new window each time.
-    pub fn skip(&mut self, waited: Duration) {
+    pub(crate) fn skip(&mut self, waited: Duration) {
         self.since += waited;
     }
 
-    pub fn deadline(&self) -> Instant {
+    pub(crate) fn deadline(&self) -> Instant {
         self.since + self.timeout
     }
 }
 
 /// How long to wait for the response to a snapshot with a database of `bytes`.
-pub fn answer_timeout(stall_timeout: Duration, bytes: u64) -> Duration {
+pub(crate) fn answer_timeout(stall_timeout: Duration, bytes: u64) -> Duration {
     stall_timeout + Duration::from_secs(bytes / SYNC_BYTES_PER_SECOND)
 }
 
@@ -62,21 +62,21 @@ const BURST: Duration = Duration::from_millis(20);
 /// A limit in bytes per second that all senders share. A sender takes the capacity first and waits afterwards, so a piece may
 /// be larger than the burst.
 #[derive(Clone, Debug)]
-pub struct RateLimit {
+pub(crate) struct RateLimit {
     bytes_per_second: u64,
     bucket: Bucket,
 }
 
 impl RateLimit {
     /// Panics if the limit is 0.
-    pub fn new(bytes_per_second: u64) -> Self {
+    pub(crate) fn new(bytes_per_second: u64) -> Self {
         assert!(bytes_per_second > 0, "nothing could ever be sent");
         Self { bytes_per_second, bucket: Bucket::default() }
     }
 
     /// Takes the capacity for `bytes`. They may be sent at the returned time, which is `now` or later.
     #[must_use = "wait until then"]
-    pub fn take(&mut self, bytes: usize, now: Instant) -> Instant {
+    pub(crate) fn take(&mut self, bytes: usize, now: Instant) -> Instant {
         let nanos = bytes as u128 * 1_000_000_000 / u128::from(self.bytes_per_second);
         let cost = Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX));
         self.bucket.reserve(cost, BURST, now)

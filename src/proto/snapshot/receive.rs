@@ -18,7 +18,7 @@ const LENGTH_BYTES: usize = 8;
 
 /// Reads the body of one `POST /raft/snapshot`. At most one piece of the database is buffered.
 #[derive(Debug)]
-pub struct SnapshotReceiver {
+pub(crate) struct SnapshotReceiver {
     pub body: IncomingBody,
     has_message: bool,
     /// How much of the database may still arrive.
@@ -28,7 +28,7 @@ pub struct SnapshotReceiver {
 }
 
 #[derive(Debug)]
-pub enum SnapshotStep {
+pub(crate) enum SnapshotStep {
     NeedsMore,
     /// The message with its protobuf size. It comes first and once, and should be a MsgSnap.
     Message(Box<Message>, usize),
@@ -39,7 +39,7 @@ pub enum SnapshotStep {
 
 impl SnapshotReceiver {
     /// A database larger than `bytes_max` is rejected.
-    pub const fn new(body: IncomingBody, bytes_max: u64) -> Self {
+    pub(crate) const fn new(body: IncomingBody, bytes_max: u64) -> Self {
         Self { body, has_message: false, bytes_left: bytes_max, decompressor: None }
     }
 
@@ -47,7 +47,7 @@ impl SnapshotReceiver {
     ///
     /// # Errors
     /// The body is invalid or exceeds the size limit, or there is no memory for it.
-    pub fn poll(&mut self) -> Result<SnapshotStep, Refusal> {
+    pub(crate) fn poll(&mut self) -> Result<SnapshotStep, Refusal> {
         let state = self.body.advance();
         if self.has_message && self.decompressor.is_some() {
             return self.poll_frame(state);

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 
+use super::SinkFailure;
 use super::parse_offset;
 use crate::buf::Chain;
 use crate::proto::handshake::{Identity, loggable};
@@ -10,7 +11,7 @@ use crate::proto::http::{CHUNK_TRAILER, LAST_CHUNK};
 
 /// One upload. The source declares its size once; the body is completed only if the size is correct.
 #[derive(Clone, Debug)]
-pub struct SnapshotSender {
+pub(crate) struct SnapshotSender {
     size: u64,
     read: u64,
 }
@@ -36,23 +37,18 @@ pub enum SizeMismatch {
 
 impl SnapshotSender {
     /// A database of `size` bytes, sent from `offset` on, which must not be larger.
-    pub const fn new(size: u64, offset: u64) -> Self {
+    pub(crate) const fn new(size: u64, offset: u64) -> Self {
         assert!(offset <= size, "the offset is beyond the end");
         Self { size, read: offset }
     }
 
     /// The first bytes to write: the request's head, and the envelope as a chunk.
-    pub fn begin(&self, head: Vec<u8>, envelope: Bytes) -> Chain {
+    pub(crate) fn begin(&self, head: Vec<u8>, envelope: Bytes) -> Chain {
         chain([head.into()].into_iter().chain(chunk(envelope)))
     }
 
-    /// The next bytes of the source, as a chunk. `piece` must not be empty.
-    pub fn put(&mut self, piece: Bytes) -> Result<Chain, SizeMismatch> {
-        self.put_as(piece.len(), piece)
-    }
-
-    /// Like [`SnapshotSender::put`], for so many bytes of the source in another form.
-    pub(crate) fn put_as(&mut self, bytes: usize, wire: Bytes) -> Result<Chain, SizeMismatch> {
+    /// The next `bytes` of the source, as a chunk. `wire` has them, also in compressed form, and must not be empty.
+    pub(crate) fn put(&mut self, bytes: usize, wire: Bytes) -> Result<Chain, SizeMismatch> {
         self.read += bytes as u64;
         if self.read > self.size {
             return Err(SizeMismatch::Longer { declared: self.size });
@@ -61,7 +57,7 @@ impl SnapshotSender {
     }
 
     /// Ends the body after the source has ended.
-    pub fn finish(&self) -> Result<Chain, SizeMismatch> {
+    pub(crate) fn finish(&self) -> Result<Chain, SizeMismatch> {
         if self.read < self.size {
             return Err(SizeMismatch::Shorter { bytes: self.read, declared: self.size });
         }
@@ -81,7 +77,7 @@ fn chunk(payload: Bytes) -> [Bytes; 3] {
 }
 
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub enum SnapshotAnswer {
+pub(crate) enum SnapshotAnswer {
     /// 204: the receiver accepted the snapshot, or returned how much of it was received.
     Taken {
         /// `X-Raftring-Snapshot-Offset`, in the response to a request for it.
@@ -93,18 +89,20 @@ pub enum SnapshotAnswer {
     /// 403 of our cluster: the local member was permanently removed. etcd never responds so here ("403 in etcd" in
     /// [the protocol](crate::manual::protocol)).
     MemberRemoved,
+    /// The receiver could not store the database.
+    SinkFailed { failure: SinkFailure, text: String },
     /// Any other response, also 200; escaped for logs.
     Refused(String),
 }
 
 impl SnapshotAnswer {
-    pub const fn needs_body(head: &ResponseHead<'_>) -> bool {
+    pub(crate) const fn needs_body(head: &ResponseHead<'_>) -> bool {
         !matches!(head.status, 204 | 409)
     }
 
     /// Interprets a response; `body` is its beginning, without framing, if [`SnapshotAnswer::needs_body`].
     /// Responses from another cluster are rejected, which etcd does not check.
-    pub fn of(head: &ResponseHead<'_>, body: &[u8], own: &Identity) -> Self {
+    pub(crate) fn of(head: &ResponseHead<'_>, body: &[u8], own: &Identity) -> Self {
         let text = loggable(body.strip_suffix(b"\n").unwrap_or(body));
         if head.status == 412 {
             return Self::Refused(text);
@@ -117,13 +115,16 @@ impl SnapshotAnswer {
             // A 403 from a proxy, or from another service that now uses the port, names no cluster.
             403 if head.headers.cluster_id.is_some() => Self::MemberRemoved,
             409 => Self::NoSuchPart,
-            status => Self::Refused(unexpected_status(status, &text)),
+            status => {
+                let failure = SinkFailure::of_response(status, &text);
+                let text = format!("unexpected http status {status}: {text}");
+                match failure {
+                    Some(failure) => Self::SinkFailed { failure, text },
+                    None => Self::Refused(text),
+                }
+            }
         }
     }
-}
-
-pub(super) fn unexpected_status(status: u16, text: &str) -> String {
-    format!("unexpected http status {status}: {text}")
 }
 
 #[cfg(test)]
@@ -138,8 +139,8 @@ mod tests {
         let mut sender = SnapshotSender::new(8, 0);
         let begin = sender.begin(b"HEAD".to_vec(), Bytes::from_static(b"envelope"));
         assert_eq!(begin.to_vec(), b"HEAD00000008\r\nenvelope\r\n");
-        assert_eq!(sender.put(Bytes::from_static(b"DB")).expect("fits").to_vec(), b"00000002\r\nDB\r\n");
-        assert!(sender.put(Bytes::from_static(b"DATA12")).is_ok());
+        assert_eq!(sender.put(2, Bytes::from_static(b"DB")).expect("fits").to_vec(), b"00000002\r\nDB\r\n");
+        assert!(sender.put(6, Bytes::from_static(b"DATA12")).is_ok());
         assert_eq!(sender.finish().expect("whole").to_vec(), b"0\r\n\r\n");
     }
 
@@ -148,9 +149,9 @@ mod tests {
     fn a_source_with_a_wrong_size_never_completes_the_body() {
         let mut sender = SnapshotSender::new(5, 0);
         assert_eq!(sender.finish().err(), Some(SizeMismatch::Shorter { bytes: 0, declared: 5 }));
-        assert!(sender.put(Bytes::from_static(b"1234")).is_ok());
+        assert!(sender.put(4, Bytes::from_static(b"1234")).is_ok());
         assert_eq!(sender.finish().err(), Some(SizeMismatch::Shorter { bytes: 4, declared: 5 }));
-        let longer = sender.put(Bytes::from_static(b"56"));
+        let longer = sender.put(2, Bytes::from_static(b"56"));
         assert_eq!(longer.err(), Some(SizeMismatch::Longer { declared: 5 }));
         assert!(SnapshotSender::new(0, 0).finish().is_ok(), "an empty database");
     }
@@ -159,7 +160,7 @@ mod tests {
     fn a_resumed_upload_counts_from_its_offset() {
         let mut sender = SnapshotSender::new(5, 4);
         assert!(sender.finish().is_err());
-        assert!(sender.put(Bytes::from_static(b"5")).is_ok());
+        assert!(sender.put(1, Bytes::from_static(b"5")).is_ok());
         assert!(sender.finish().is_ok());
         assert!(SnapshotSender::new(5, 5).finish().is_ok());
     }

@@ -14,7 +14,7 @@ const NOT_OPENED: &str = "not opened: ";
 pub enum SinkFailure {
     /// The receiver could not open a sink, and has not read the database.
     Open(String),
-    /// Writing or committing the database has failed. etcd and earlier releases report [`SinkFailure::Open`] this way, too.
+    /// Writing or committing the database has failed. etcd reports [`SinkFailure::Open`] this way, too.
     Write(String),
     /// `SinkError::Space`, at any point.
     Space,
@@ -22,23 +22,24 @@ pub enum SinkFailure {
 
 impl SinkFailure {
     /// Marks the receiver's refusal as [`SinkFailure::Open`].
-    #[doc(hidden)]
-    pub fn mark_not_opened(refusal: Refusal) -> Refusal {
+    pub(crate) fn mark_not_opened(refusal: Refusal) -> Refusal {
         match refusal {
             Refusal::SnapshotSave(reason) => Refusal::SnapshotSave(format!("{NOT_OPENED}{reason}")),
             refusal => refusal,
         }
     }
 
-    /// Reads the text of a [`SnapshotAnswer::Refused`](super::SnapshotAnswer::Refused).
-    #[doc(hidden)]
-    pub fn of_text(text: &str) -> Option<Self> {
-        let as_sent = |refusal: Refusal| super::send::unexpected_status(refusal.status(), &refusal.text());
-        if text == as_sent(Refusal::SnapshotSpace) {
+    /// Recognises the failure in the status and the text of a response.
+    pub(super) fn of_response(status: u16, text: &str) -> Option<Self> {
+        let no_space = Refusal::SnapshotSpace;
+        if status == no_space.status() && text == no_space.text() {
             return Some(Self::Space);
         }
-        let without_reason = as_sent(Refusal::SnapshotSave(String::new()));
-        let reason = text.strip_prefix(without_reason.trim_end_matches(')'))?;
+        let without_reason = Refusal::SnapshotSave(String::new());
+        if status != without_reason.status() {
+            return None;
+        }
+        let reason = text.strip_prefix(without_reason.text().trim_end_matches(')'))?;
         let reason = reason.strip_suffix(')').unwrap_or(reason);
         Some(match reason.strip_prefix(NOT_OPENED) {
             Some(reason) => Self::Open(reason.to_owned()),

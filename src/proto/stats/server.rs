@@ -36,7 +36,7 @@ impl RaftState {
 
 /// The raft state that the application has reported.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Leadership {
+pub(crate) struct Leadership {
     pub state: RaftState,
     pub leader: Option<MemberId>,
     /// When the current leader was first reported, by both clocks.
@@ -45,12 +45,18 @@ pub struct Leadership {
 }
 
 impl Leadership {
-    pub fn new(now: Instant, wall: WallTime) -> Self {
+    pub(crate) fn new(now: Instant, wall: WallTime) -> Self {
         Self { state: RaftState::default(), leader: None, since: now, since_wall: wall }
     }
 
     /// Updates role and leader. The leader's start time changes only with the leader.
-    pub fn update(&mut self, state: RaftState, leader: Option<MemberId>, now: Instant, wall: WallTime) {
+    pub(crate) fn update(
+        &mut self,
+        state: RaftState,
+        leader: Option<MemberId>,
+        now: Instant,
+        wall: WallTime,
+    ) {
         self.state = state;
         if self.leader != leader {
             (self.leader, self.since, self.since_wall) = (leader, now, wall);
@@ -142,14 +148,14 @@ fn go_duration(duration: Duration) -> String {
 /// etcd uses the last 200 appends. Here appends sent or received together are one batch, because otherwise
 /// more than 200 in one flush would have no measurable rate.
 #[derive(Clone, Debug, Default)]
-pub struct Rate {
-    batches: VecDeque<Batch>,
+pub(crate) struct Rate {
+    batches: VecDeque<RateSample>,
     appends: u64,
     bytes: u64,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Batch {
+struct RateSample {
     at: Instant,
     appends: u64,
     bytes: u64,
@@ -163,21 +169,21 @@ const RATE_AGE_MAX: Duration = Duration::from_secs(1);
 
 impl Rate {
     /// Adds a batch at `now`, which must not go back.
-    pub fn add(&mut self, now: Instant, appends: u64, bytes: u64) {
+    pub(crate) fn add(&mut self, now: Instant, appends: u64, bytes: u64) {
         if self.batches.len() == RATE_BATCHES_MAX
             && let Some(oldest) = self.batches.pop_front()
         {
             self.appends -= oldest.appends;
             self.bytes -= oldest.bytes;
         }
-        self.batches.push_back(Batch { at: now, appends, bytes });
+        self.batches.push_back(RateSample { at: now, appends, bytes });
         self.appends += appends;
         self.bytes += bytes;
     }
 
     /// Appends and bytes per second. After a second without any, they are 0 and the measurement starts again.
     /// They are also 0 if all were added at the same time, where etcd divides by zero.
-    pub fn rates(&mut self, now: Instant) -> (f64, f64) {
+    pub(crate) fn rates(&mut self, now: Instant) -> (f64, f64) {
         let (Some(first), Some(last)) = (self.batches.front(), self.batches.back()) else {
             return (0.0, 0.0);
         };

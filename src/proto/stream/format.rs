@@ -4,7 +4,7 @@ use std::borrow::Borrow;
 
 use bytes::Bytes;
 
-use super::outbox::{BodyFraming, Outbox};
+use super::write_buffer::{BodyFraming, WriteBuffer};
 use super::writer::StreamWriterConfig;
 use crate::proto::codec::link::{LinkDecoder, LinkEncoder};
 use crate::proto::codec::{Batch, DecodeError, Decoded, Decoder, EncodedRun, Encoder};
@@ -40,35 +40,39 @@ impl FrameEncoder {
 
     /// Returns the size that rafthttp's byte metrics count.
     #[inline(always)]
-    pub(super) fn encode(&mut self, frame: FrameRef<'_>, outbox: &mut Outbox) -> usize {
+    pub(super) fn encode(&mut self, frame: FrameRef<'_>, write_buffer: &mut WriteBuffer) -> usize {
         match (self, frame) {
-            (Self::Link(encoder), _) => encoder.encode_frame(frame, outbox),
-            (Self::Etcd(encoder), FrameRef::Raft(message)) => encoder.encode(message, outbox),
+            (Self::Link(encoder), _) => encoder.encode_frame(frame, write_buffer),
+            (Self::Etcd(encoder), FrameRef::Raft(message)) => encoder.encode(message, write_buffer),
             // The frame was admitted for a link that has just closed. Its loss is reported with that link.
             (Self::Etcd(_), _) => 0,
         }
     }
 
     #[inline]
-    pub(super) fn encode_run<M: Borrow<Message>>(&mut self, run: &[M], outbox: &mut Outbox) -> EncodedRun {
+    pub(super) fn encode_run<M: Borrow<Message>>(
+        &mut self,
+        run: &[M],
+        write_buffer: &mut WriteBuffer,
+    ) -> EncodedRun {
         match self {
             Self::Etcd(_) => EncodedRun::default(),
-            Self::Link(encoder) => encoder.encode_run(run, outbox),
+            Self::Link(encoder) => encoder.encode_run(run, write_buffer),
         }
     }
 
-    pub(super) fn encode_link_heartbeat(&mut self, outbox: &mut Outbox) -> usize {
+    pub(super) fn encode_link_heartbeat(&mut self, write_buffer: &mut WriteBuffer) -> usize {
         match self {
-            Self::Etcd(encoder) => encoder.encode_link_heartbeat(outbox),
-            Self::Link(encoder) => encoder.encode_link_heartbeat(outbox),
+            Self::Etcd(encoder) => encoder.encode_link_heartbeat(write_buffer),
+            Self::Link(encoder) => encoder.encode_link_heartbeat(write_buffer),
         }
     }
 
     /// Encodes the end of the stream, so that the reader knows that nothing is missing.
-    pub(super) fn encode_end(&mut self, outbox: &mut Outbox) {
+    pub(super) fn encode_end(&mut self, write_buffer: &mut WriteBuffer) {
         match self {
-            Self::Etcd(_) => outbox.end_body(),
-            Self::Link(encoder) => _ = encoder.encode_end("", outbox),
+            Self::Etcd(_) => write_buffer.end_body(),
+            Self::Link(encoder) => _ = encoder.encode_end("", write_buffer),
         }
     }
 }

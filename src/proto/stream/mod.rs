@@ -9,30 +9,26 @@
 
 mod echo;
 mod format;
-mod inbox;
-mod outbox;
 pub(crate) mod policy;
+mod read_buffer;
 mod reader;
-mod released;
 #[cfg(feature = "io")]
 pub(crate) mod round_robin;
 pub(crate) mod sharing;
+mod write_buffer;
 mod writer;
 
-#[doc(hidden)]
-pub use super::backpressure::arrivals;
 pub use super::backpressure::hold::{
     Backpressure, CATCH_UP_BYTES, Decision, HOLD_MAX, OFFER_INTERVAL_MAX, OFFER_INTERVAL_MIN,
 };
+#[doc(inline)]
+pub use crate::buf::{Block, Chain, Pool};
 pub use echo::{CONNECTION_OPTION, Echo, Echoes, TooManyEchoes};
 pub use format::StreamFormat;
-pub(in crate::proto) use inbox::Inbox;
-pub use outbox::BodyFraming;
-pub(in crate::proto) use outbox::Outbox;
+pub(in crate::proto) use read_buffer::ReadBuffer;
 pub use reader::{ReadError, Received, STEP_BYTES, Step, StreamReader, StreamReaderConfig};
-#[doc(hidden)]
-#[allow(deprecated)]
-pub use released::{FlushDecision, HELD_MAX, SendRate, TurnWrites, WriteBatcher};
+pub use write_buffer::BodyFraming;
+pub(in crate::proto) use write_buffer::WriteBuffer;
 pub use writer::{
     ENCODED_BYTES_MAX, FLUSH_BYTES, FLUSH_MESSAGES, Flush, Flushed, LANE_MESSAGES_MAX, REFERRED_BYTES_MAX,
     Stalled, StreamWriter, StreamWriterConfig, WriterCounters,

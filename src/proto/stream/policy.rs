@@ -23,8 +23,6 @@
 //! The core has two ways to write, between which [`Way::of`] chooses. A backlog that its own tasks feed also gets
 //! [direct writes](CATCH_UP_WRITES_MAX).
 
-#![cfg_attr(not(feature = "io"), allow(dead_code, reason = "only the transport sends"))]
-
 use std::time::{Duration, Instant};
 
 use super::sharing::{Preemptions, Sharing};
@@ -92,14 +90,14 @@ pub(crate) enum Sender {
     /// A task on the peer's core. A batch that would overtake a waiting stream is not the first of its turn.
     OwnCore { is_first_of_turn: bool },
     /// Any other thread, also another core.
-    Thread(Batch),
+    Thread(CallShape),
     /// An engine that reads its links itself. Only it knows whether more messages follow, so no rule has to guess.
     Engine { is_drained: bool },
 }
 
 /// What a thread sends in its call.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum Batch {
+pub(crate) enum CallShape {
     OneMessage,
     /// The thread has drained its own backlog already.
     SeveralMessages,
@@ -107,7 +105,7 @@ pub(crate) enum Batch {
     WideFanOut,
 }
 
-impl Batch {
+impl CallShape {
     /// `peers` counts the peers of other threads that the call has reached, with the present one.
     #[inline]
     pub(crate) const fn of(messages: usize, is_fan_out: bool, peers: usize) -> Self {
@@ -185,7 +183,7 @@ enum Pace {
 
 /// Measures how a thread sends to all its peers.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct SendRate {
+pub(crate) struct SendRate {
     pace: Pace,
     /// When the thread last sent a batch or finished a write.
     last: Option<Instant>,
@@ -222,7 +220,7 @@ impl SendRate {
     }
 
     /// The thread has written from `began` until `now`.
-    pub fn handle_written(&mut self, began: Instant, now: Instant) {
+    pub(crate) fn handle_written(&mut self, began: Instant, now: Instant) {
         let write = now.saturating_duration_since(began).min(WRITE_MAX);
         self.write = (self.write * (AVERAGED - 1) + write) / AVERAGED;
         self.last = Some(now);
@@ -271,13 +269,13 @@ impl WritePolicy {
     /// preempted.
     pub(crate) fn who_writes(
         &mut self,
-        batch: Batch,
+        shape: CallShape,
         bytes: usize,
         now: Instant,
         rate: &mut SendRate,
         count_preemptions: impl FnOnce() -> u64,
     ) -> Write {
-        let competes = batch == Batch::OneMessage && rate.preemptions.are_frequent(count_preemptions);
+        let competes = shape == CallShape::OneMessage && rate.preemptions.are_frequent(count_preemptions);
         let pause = self.last_batch.map_or(Duration::MAX, |last| now.saturating_duration_since(last));
         let joins_write = (1..bytes).contains(&self.waiting);
         self.count_batch(now);
@@ -290,7 +288,7 @@ impl WritePolicy {
             _ if is_half_buffer(bytes) => Write::Here,
             Pace::Continuous | Pace::Busy if Rule::BusyThreadLeavesToCore.holds() => Write::ByCore,
             Pace::Spare if competes && self.sharing.leaves_to_core(pause, joins_write) => Write::ByCore,
-            _ if batch == Batch::WideFanOut => Write::ByCore,
+            _ if shape == CallShape::WideFanOut => Write::ByCore,
             _ => Write::Here,
         };
         self.waiting = if write == Write::Here { 0 } else { bytes };

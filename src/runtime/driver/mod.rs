@@ -9,7 +9,6 @@ mod sys;
 
 use monoio::{FusionRuntime, IoUringDriver, LegacyDriver, RuntimeBuilder};
 
-pub use ring::KERNEL_MIN;
 pub(crate) use ring::{ENTRIES_MAX, ENTRIES_MIN, check, is_out_of_memory, until_released};
 pub(crate) use socket::{SLICES_MAX, Socket, SocketView};
 pub(crate) use stream::{Descriptor, Stream};

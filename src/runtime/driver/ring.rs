@@ -10,10 +10,6 @@ use monoio::{IoUringDriver, Runtime, RuntimeBuilder};
 use super::sys;
 use crate::error::StartError;
 
-/// The oldest supported kernel: it has COOP_TASKRUN and SINGLE_ISSUER, and does not lose events
-/// when the completion queue is full.
-pub const KERNEL_MIN: (u32, u32) = (6, 1);
-
 /// monoio's minimum. If memory is scarce, cores are started with smaller rings, down to this size.
 pub(crate) const ENTRIES_MIN: u32 = 256;
 

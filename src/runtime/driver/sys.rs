@@ -19,7 +19,7 @@ pub(crate) fn prefetch(byte: &u8) {
 }
 
 /// Checks that a ring can complete an operation: it may be refused at its first use (by seccomp), and monoio would
-/// wait forever. DEFER_TASKRUN, which cores do not use, is there since [`KERNEL_MIN`](super::KERNEL_MIN).
+/// wait forever. DEFER_TASKRUN, which cores do not use, is there since Linux 6.1, the oldest supported kernel.
 pub(crate) fn probe_ring() -> io::Result<()> {
     let mut ring: IoUring = IoUring::builder().setup_single_issuer().setup_defer_taskrun().build(2)?;
     // SAFETY: a NOP has no buffers that would have to outlive it.

@@ -8,13 +8,12 @@ use bytes::Bytes;
 use prost::Message as _;
 
 use raftring::MemberId;
-use raftring::buf::Pool;
-use raftring::proto::codec::link::{LinkDecoded, LinkDecoder, LinkEncoder};
+use raftring::internals::{LinkDecoded, LinkDecoder, LinkEncoder};
 use raftring::proto::codec::{
     Batch, DecodeError, Decoded, Decoder, Dialect, FrameLimits, StreamKind, VecSink, decode_bare_message,
     encode_bare_message, screen,
 };
-use raftring::proto::stream::{ReadError, StreamReader, StreamReaderConfig};
+use raftring::proto::stream::{Pool, ReadError, StreamReader, StreamReaderConfig};
 use raftring::raftpb::Message;
 
 /// Small enough for a fuzzer to reach them.

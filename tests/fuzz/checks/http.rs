@@ -2,7 +2,9 @@
 //! a property is violated.
 #![allow(dead_code, unreachable_pub, reason = "each target uses only some of it")]
 
-use raftring::proto::handshake::{Accepted, Identity, Membership, Refused, accept, judge, write_refused};
+use raftring::proto::handshake::{
+    Accepted, Identity, Membership, RefusedRequest, accept, judge, write_refused,
+};
 use raftring::proto::http::body::{BodyDecoder, BodyState, Marks};
 use raftring::proto::http::head::{Framing, HeadError, HeadSearch, RequestHead, ResponseHead, WholeHead};
 use raftring::proto::version::Versions;
@@ -26,7 +28,7 @@ pub fn head(data: &[u8]) {
         (Ok(Some(found)), true) => head_response(found, &wire[found.len()..]),
         (Ok(Some(found)), false) => head_request(found),
         (Ok(None), _) => {}
-        (Err(error), _) => head_refused(&Refused::bad_head(error)),
+        (Err(error), _) => head_refused(&RefusedRequest::bad_head(error)),
     }
 }
 
@@ -42,7 +44,7 @@ fn find_split(mut search: HeadSearch, wire: &[u8], step: usize) -> Result<Option
 fn head_request(found: WholeHead<'_>) {
     let head = match RequestHead::parse(found) {
         Ok(head) => head,
-        Err(error) => return head_refused(&Refused::bad_head(error)),
+        Err(error) => return head_refused(&RefusedRequest::bad_head(error)),
     };
     assert!(head.path.starts_with('/'));
     assert!(head.version_minor == 1 || head.framing != Framing::Chunked);
@@ -54,7 +56,7 @@ fn head_request(found: WholeHead<'_>) {
     }
 }
 
-fn head_refused(refused: &Refused) {
+fn head_refused(refused: &RefusedRequest) {
     let mut out = Vec::new();
     write_refused(&mut out, refused, &identity(), 784_111_777);
     assert_eq!(out.is_empty(), refused.refusal.is_silent());

@@ -2,7 +2,7 @@
 //! panics if a property is violated.
 #![allow(dead_code, unreachable_pub, reason = "each target uses only some of it")]
 
-use raftring::tls_records::{Part, open};
+use raftring::internals::tls_records::{Part, open};
 
 /// The type of records with data.
 pub const DATA: u8 = 23;

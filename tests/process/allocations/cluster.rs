@@ -4,11 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use raftring::cores::available_cpus;
 use raftring::raftpb::{Entry, Message, MessageType};
 use raftring::{
     Bytes, Config, Cores, CoresConfig, Engine, Group, Listen, MemberId, Origin, Priority, Raft, Signal,
-    SnapshotStatus, StreamKind, Transport,
+    SnapshotStatus, StreamKind, Transport, available_cpus,
 };
 use raftring_testkit::PATIENCE;
 

@@ -3,7 +3,7 @@
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
-use raftring::proto::codec::link::LinkEncoder;
+use raftring::internals::LinkEncoder;
 use raftring::proto::codec::{FrameLimits, Sink, VecSink};
 use raftring::raftpb::Message;
 

@@ -1,5 +1,6 @@
 //! What happens when a connection is idle, breaks, stalls or ends in order.
 
+use raftring::internals::simulation::now;
 use raftring::{DropReason, StreamKind};
 
 use super::{APPEND, PROPOSAL, VOTE, connected, delivered, settle, written};
@@ -61,6 +62,20 @@ fn a_stalled_write_and_a_silent_stream_close_after_five_seconds() {
     assert!(lost() == 0 && !tally().contains_key("silences"));
     world.run_for(ms(400));
     assert!(lost() == 1 && tally()["silences"] == 1);
+}
+
+#[test]
+pub(super) fn connections_survive_a_common_pause_from_which_members_resume_one_after_the_other() {
+    let world = start();
+    let before = world.connections();
+    for (node, pause) in world.nodes.iter().zip([6_000, 6_300, 6_600]) {
+        node.paused_until.set(now() + ms(pause));
+    }
+    world.run_for(ms(12_000));
+    assert_eq!(world.connections(), before);
+    world.send(0, &[1, 2], APPEND, 1, 10);
+    settle(&world);
+    assert_eq!(delivered(APPEND), 2);
 }
 
 #[test]

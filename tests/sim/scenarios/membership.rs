@@ -3,7 +3,7 @@
 use std::mem::take;
 use std::task::Waker;
 
-use raftring::simulation::{Member, SimulatedSocket, ThreadInputs, advance, now};
+use raftring::internals::simulation::{Member, SimulatedSocket, ThreadInputs, advance, now};
 use raftring::{Bytes, Config, Input, MemberId, Peers, UnreachableReason};
 
 use crate::chance::ms;

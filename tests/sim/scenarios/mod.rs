@@ -13,8 +13,9 @@ mod writing;
 
 use std::thread;
 
+use raftring::StreamKind;
+use raftring::internals::Rule;
 use raftring::raftpb::MessageType;
-use raftring::{Rule, StreamKind};
 
 use crate::chance::{ms, tally};
 use crate::ledger::ledger;
@@ -63,6 +64,7 @@ noticed_by! {
     EngineWritesWhenDrained => engines::the_answers_to_a_burst_share_one_write,
     CoreReadsForAbsentEngine => engines::an_engine_that_blocks_for_a_minute_delays_only_its_own_input,
     EngineReadsAfterCore => engines::an_engine_reads_after_the_messages_that_wait_at_the_core,
+    PauseIsNoSilence => connections::connections_survive_a_common_pause_from_which_members_resume_one_after_the_other,
     StreamRetriesLink => connections::a_link_replaces_the_stream_that_follows_a_failed_hello,
     HelloHasOwnDeadline => connections::a_path_that_carries_streams_carries_a_link_at_the_first_attempt,
     HandshakeTimeGrows => connections::a_handshake_that_misses_its_deadline_gets_more_time,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use raftring::StreamKind;
-use raftring::simulation::advance;
+use raftring::internals::simulation::advance;
 
 use super::{APPEND, HEARTBEAT, PROPOSAL, VOTE, connected, count_writes, delivered, settle, written};
 use crate::chance::{ms, us};

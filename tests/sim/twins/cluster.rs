@@ -3,8 +3,8 @@
 use std::sync::{Arc, Mutex};
 use std::task::Waker;
 
+use raftring::internals::simulation::{Member, ThreadInputs, advance, now};
 use raftring::raftpb::{Message, MessageType};
-use raftring::simulation::{Member, ThreadInputs, advance, now};
 use raftring::{
     Config, DialError, DialRefusal, Event, Input, MemberId, Origin, Peers, Raft, SnapshotStatus, Transport,
     Via,

@@ -3,7 +3,7 @@
 use std::fs;
 use std::sync::LazyLock;
 
-use raftring::buf::BLOCK_BYTES;
+use raftring::internals::BLOCK_BYTES;
 use raftring::{CoreStats, Cores};
 use raftring_testkit::{own_host, wait_within};
 

@@ -59,7 +59,7 @@ fn unknown_names(query: &str, families: &Families) -> Vec<String> {
     let known_labels: Vec<_> = metrics.clone().filter_map(family).flat_map(|family| family.labels).collect();
     let labels = words().filter(|word| word.len() > 1 && word.starts_with(char::is_uppercase));
     let known_reasons = [
-        &Vec::from_iter(DropReason::EVERY.iter().map(|reason| reason.name()))[..],
+        &Vec::from_iter(DropReason::ALL.iter().map(|reason| reason.name()))[..],
         &RejectReason::ALL.map(RejectReason::name),
     ];
     let reasons = between(&query, "Reason=\"", "\"").flat_map(|names| names.split('|'));

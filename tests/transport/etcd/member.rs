@@ -7,10 +7,9 @@ use std::time::Instant;
 
 use raftring::proto::handshake::Refusal;
 use raftring::raftpb::Message;
-use raftring::snapshot::{SinkError, SnapshotFolder, SnapshotSink};
 use raftring::{
     ClusterId, Config, Cores, CoresConfig, Direction, DropReason, Event, Listen, MemberId, Origin, Raft,
-    SnapshotStatus, StreamKind, Transport, Via,
+    SinkError, SnapshotFolder, SnapshotSink, SnapshotStatus, StreamKind, Transport, Via,
 };
 use raftring_testkit::{PATIENCE, wait_until};
 

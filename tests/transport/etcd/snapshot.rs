@@ -1,8 +1,7 @@
 //! A real etcd sends a snapshot to a follower whose missing entries it has compacted.
 
 use raftring::raftpb::{Message, MessageType};
-use raftring::snapshot::{FileSource, SnapshotFolder};
-use raftring::{Event, Via};
+use raftring::{Event, FileSource, SnapshotFolder, Via};
 use raftring_testkit::{PATIENCE, wait_until};
 
 use super::cluster::{Cluster, LEADER_TIMEOUT, key};

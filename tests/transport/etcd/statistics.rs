@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use raftring::proto::stats::RaftState;
+use raftring::RaftState;
 use serde_json::Value;
 
 use super::cluster::Cluster;

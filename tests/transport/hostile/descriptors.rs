@@ -23,7 +23,7 @@ fn child_process_with_few_descriptors() {
         return;
     }
     limit_descriptors();
-    let cpu = raftring::cores::available_cpus()[0];
+    let cpu = raftring::available_cpus()[0];
     let cores = Cores::start(&CoresConfig::on([cpu])).expect("cores start");
     let at_rest = descriptors();
     let member = Member::start(1, &cores, "127.0.0.1:0".parse().expect("an address"), |_| ());
@@ -120,7 +120,7 @@ fn child_process_without_free_descriptors() {
         return;
     }
     limit_descriptors();
-    let cores = Cores::start(&CoresConfig::on([raftring::cores::available_cpus()[0]])).expect("cores start");
+    let cores = Cores::start(&CoresConfig::on([raftring::available_cpus()[0]])).expect("cores start");
     let any = "127.0.0.1:0".parse().expect("an address");
     let one = Member::start(1, &cores, any, |_| ());
     let bound = TcpListener::bind(any).expect("a free port");

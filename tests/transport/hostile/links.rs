@@ -308,7 +308,7 @@ fn a_member_of_a_release_without_groups_gets_none_of_their_messages() {
     let (attacked, _dead) = attacked_with(|_| ());
     let (transport, raft) = (attacked.one.transport(), Arc::<Lost>::default());
     let stream = link(&attacked, StreamKind::Message);
-    wait_until("it is up", || transport.has_link(2, StreamKind::Message));
+    wait_until("it is up", || transport.is_linked(2, StreamKind::Message));
     assert!(!transport.carries_groups(2));
     let group = transport.open_group(7, 71, Arc::<Lost>::clone(&raft)).expect("it is new");
     group.add_replica(72, 2);

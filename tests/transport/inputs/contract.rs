@@ -1,5 +1,6 @@
 //! Stops, joins and huge messages. The simulator has the rules that need no kernel.
 
+use std::iter;
 use std::net::TcpListener;
 use std::thread;
 
@@ -50,11 +51,7 @@ fn every_stop_says_that_messages_which_wait_for_the_first_link_are_not_delivered
     assert!(stop.wait(PATIENCE));
     let again = transport.stop();
     assert!(again.wait(PATIENCE) && again.is_delivered() == stop.is_delivered());
-    let has_lost = one.until(|input| match input {
-        Input::Loss { .. } => Some(true),
-        Input::Stopped => Some(false),
-        _ => None,
-    });
+    let has_lost = iter::from_fn(|| one.inputs.recv()).any(|input| matches!(input, Input::Loss { .. }));
     assert!(!is_accepted || has_lost || !stop.is_delivered());
 }
 

@@ -6,9 +6,9 @@ use std::path::Path;
 use std::process::Command;
 use std::task::{Context, Waker};
 use std::time::Duration;
-use std::{fs, thread};
+use std::{fs, iter, thread};
 
-use raftring::{AskError, Bytes, GetOptions, Input, Inputs, ask, blocking_ask};
+use raftring::{AskError, Bytes, GetOptions, Inputs, ask, blocking_ask};
 use raftring_testkit::{Need, PATIENCE, skip};
 
 use super::config;
@@ -34,16 +34,16 @@ fn ask_server(status: u16, fields: &str, body: &str) -> Result<Bytes, AskError> 
 }
 
 #[test]
-fn a_program_that_calls_receive_declines_questions_without_seeing_them() {
+fn a_question_is_declined_if_it_is_dropped_and_refused_if_it_is_too_large() {
     let mut config = config(1);
     config.route_timeout = PATIENCE;
     let (peers, mut inputs) = Inputs::<()>::start(config).expect("it starts");
     let seed = format!(" {}/", peers.local_addrs()[0]);
-    let engine = thread::spawn(move || inputs.receive(None));
+    let engine = thread::spawn(move || iter::from_fn(|| inputs.recv()).count());
     let ask = |bytes| blocking_ask(&seed, vec![0; bytes], &GetOptions::within(PATIENCE));
     assert_eq!([16_384, 16_385].map(ask), [Err(AskError::Declined), Err(AskError::TooLarge)]);
     peers.stop();
-    assert!(matches!(engine.join(), Ok(Some(Input::Stopped))));
+    assert_eq!(engine.join().expect("no panic"), 1);
 }
 
 #[test]
@@ -56,8 +56,7 @@ fn only_the_answer_of_a_seed_is_an_answer() {
     }
     let behind_proxy = format!("{BYTES}Server: nginx\r\nX-Etcd-Cluster-ID: 1000\r\n");
     assert_eq!(ask_server(200, &behind_proxy, "members"), Ok("members".into()));
-    // These are the responses of 0.8.0.
-    assert_eq!(ask_server(200, BYTES, "members"), Ok("members".into()));
+    assert_eq!(ask_server(200, BYTES, "members"), Err(AskError::NoSeed(200)));
     assert_eq!(ask_server(500, "", "the application did not respond\n"), Err(AskError::Declined));
     assert_eq!(ask_server(503, "", "the application did not respond in time\n"), Err(AskError::Busy));
     assert_eq!(ask_server(503, "", "too many requests in flight\n"), Err(AskError::Busy));

@@ -1,8 +1,8 @@
 use std::time::Duration;
 
 use raftring::{
-    Bytes, Config, Cores, CoresConfig, DropReason, Input, Peers, Priority, Refused, RequestError, SendError,
-    StreamKind, TokioInputs, Transport,
+    Bytes, Config, Cores, CoresConfig, DropReason, ExceededLimit, Input, Peers, Priority, RequestError,
+    SendError, StreamKind, TokioInputs, Transport,
 };
 use raftring_testkit::{PATIENCE, eventually};
 use tokio::time::timeout;
@@ -29,7 +29,7 @@ async fn pair(scheme: &str, adjust: impl Fn(&mut Config)) -> [Node; 2] {
 }
 
 async fn receive(inputs: &mut TokioInputs) -> Input<()> {
-    timeout(PATIENCE, inputs.receive()).await.expect("an input")
+    timeout(PATIENCE, inputs.recv()).await.expect("an input").expect("the transport runs")
 }
 
 async fn message(inputs: &mut TokioInputs) -> Bytes {
@@ -40,11 +40,10 @@ async fn message(inputs: &mut TokioInputs) -> Bytes {
 }
 
 async fn echo((peers, mut inputs): Node) {
-    loop {
-        match inputs.receive().await {
+    while let Some(input) = inputs.recv().await {
+        match input {
             Input::Message { from, priority, bytes } => peers.try_send(from, priority, bytes).expect("room"),
             Input::Request { body, responder, .. } => responder.respond(body),
-            Input::Stopped => return,
             _ => {}
         }
     }
@@ -90,15 +89,15 @@ async fn a_send_waits_for_room_and_a_cancelled_receive_loses_nothing() {
     let mut next = 0;
     while next < MESSAGES {
         tokio::select! {
-            input = inputs.receive() => {
-                assert!(matches!(&input, Input::Message { bytes, .. } if number_of(bytes) == next), "{input:?}");
+            input = inputs.recv() => {
+                assert!(matches!(&input, Some(Input::Message { bytes, .. }) if number_of(bytes) == next), "{input:?}");
                 next += 1;
             }
             () = tokio::task::yield_now() => {}
         }
     }
     sender.await.expect("no panic");
-    let full = DropReason::LaneFull(Refused::Messages);
+    let full = DropReason::LaneFull(ExceededLimit::Messages);
     assert_eq!(peer_stats(&transport, 2).dropped(full), 0, "a message that waits is not dropped");
 }
 
@@ -130,15 +129,15 @@ async fn greet([(_, inputs), (peers, _)]: &mut [Node; 2]) {
 
 /// Method: the runtime never runs, so no event reaches the task.
 #[tokio::test]
-async fn try_receive_finds_what_has_arrived_without_the_runtime() {
+async fn try_recv_finds_what_has_arrived_without_the_runtime() {
     let mut nodes = pair("http", |_| ()).await;
     greet(&mut nodes).await;
     let [(_, inputs), (peers, _)] = &mut nodes;
     eventually(|| {
-        while inputs.try_receive().is_some() {}
+        while inputs.try_recv().is_ok() {}
         peers.try_send(1, Priority::Bulk, "now").expect("there is room");
         peers.flush();
-        inputs.try_receive().is_some()
+        inputs.try_recv().is_ok()
     });
 }
 
@@ -191,14 +190,20 @@ async fn one_look_reads_the_links_of_a_hundred_peers() {
         other.stop_on_drop()
     }));
     eventually(|| {
-        while inputs.try_receive().is_some() {}
+        while inputs.try_recv().is_ok() {}
         for other in &others {
             for priority in [Priority::Bulk, Priority::Urgent] {
                 let _ = other.send_bytes(1, priority, "hello");
             }
         }
         std::thread::sleep(Duration::from_millis(20));
-        std::iter::from_fn(|| inputs.try_receive()).filter(|it| matches!(it, Input::Message { .. })).count()
+        std::iter::from_fn(|| inputs.try_recv().ok()).filter(|it| matches!(it, Input::Message { .. })).count()
             == 200
     });
+}
+
+/// A task on a runtime with several threads can await these. The listing of the API does not say that of an `async fn`.
+#[expect(dead_code, reason = "this passes if it compiles")]
+fn the_futures_are_send(config: Config, peers: &Peers, inputs: &mut TokioInputs) -> impl Send {
+    (TokioInputs::<()>::start(config), peers.send(2, Priority::Bulk, ""), inputs.recv())
 }

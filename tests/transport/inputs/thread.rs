@@ -13,7 +13,7 @@ use super::{config, connect, number_of, numbered};
 
 pub(super) struct Node {
     pub(super) peers: Peers,
-    inputs: Inputs<u64>,
+    pub(super) inputs: Inputs<u64>,
 }
 
 impl Node {
@@ -26,7 +26,7 @@ impl Node {
     pub(super) fn until<T>(&mut self, mut pick: impl FnMut(Input<u64>) -> Option<T>) -> T {
         let deadline = Instant::now() + PATIENCE;
         loop {
-            if let Some(picked) = pick(self.inputs.receive(deadline).expect("an input")) {
+            if let Some(picked) = pick(self.inputs.recv_deadline(deadline).expect("an input")) {
                 return picked;
             }
         }
@@ -74,12 +74,12 @@ pub(super) fn pair() -> [Node; 2] {
 /// Member 2 returns each message, until it is stopped. Returns how many its core has read.
 fn echo(mut two: Node) -> u64 {
     loop {
-        match two.inputs.receive(None) {
+        match two.inputs.recv() {
             Some(Input::Message { from, priority, bytes }) => {
                 two.peers.try_send(from, priority, bytes).expect("there is room");
             }
             Some(Input::Request { body, responder, .. }) => responder.respond(body),
-            Some(Input::Stopped) => return two.read_by_core(),
+            None => return two.read_by_core(),
             _ => {}
         }
     }
@@ -190,8 +190,8 @@ fn a_deadline_and_a_flood_do_not_starve_each_other() {
         node.inputs.sender().try_send(number).expect("there is room");
     }
     let passed = Instant::now();
-    let taken = [(); 8].map(|()| match node.inputs.receive(passed) {
-        Some(Input::Local(number)) => Some(number),
+    let taken = [(); 8].map(|()| match node.inputs.recv_deadline(passed) {
+        Ok(Input::Local(number)) => Some(number),
         _ => None,
     });
     assert_eq!(taken, [None, Some(0), None, Some(1), None, Some(2), None, None]);
@@ -207,10 +207,10 @@ fn own_inputs_are_limited_and_end_with_the_transport() {
 
     assert!(node.peers.transport().stop().wait(PATIENCE));
     for number in 0..accepted as u64 {
-        assert!(matches!(node.inputs.try_receive(), Some(Input::Local(it)) if it == number));
+        assert!(matches!(node.inputs.try_recv(), Ok(Input::Local(it)) if it == number));
     }
     for _ in 0..2 {
-        assert!(matches!(node.inputs.receive(None), Some(Input::Stopped)));
+        assert!(node.inputs.recv().is_none());
     }
     assert_eq!(node.peers.try_send(2, Priority::Bulk, ""), Err(SendError::UnknownPeer));
     drop(node);

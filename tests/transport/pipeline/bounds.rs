@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raftring::cores::Rank;
+use raftring::internals::Rank;
 use raftring::raftpb::{Message, MessageType};
 use raftring::{DropReason, Event, PostError};
 use raftring_testkit::wait_until;

@@ -1,9 +1,9 @@
 //! Post requests and the effect of each response: the table of protocol section 10.1.
 
+use raftring::internals::Counters as _;
 use raftring::proto::handshake::Precondition;
-use raftring::proto::pipeline::PostRefusal;
 use raftring::raftpb::{Message, MessageType};
-use raftring::{DropReason, Event, MemberId, PostError, SnapshotStatus};
+use raftring::{DropReason, Event, MemberId, PostError, PostRefusal, SnapshotStatus};
 use raftring_testkit::{PATIENCE, wait_until};
 
 use super::setup::{Setup, apps, snapshot};

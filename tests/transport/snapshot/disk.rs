@@ -4,7 +4,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
-use raftring::snapshot::{SinkError, SnapshotFolder, SnapshotSink};
+use raftring::{SinkError, SnapshotFolder, SnapshotSink};
 use raftring_testkit::{Need, skip};
 
 use crate::common::own_process::is_alone;

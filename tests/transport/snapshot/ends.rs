@@ -244,7 +244,12 @@ fn stop_ends_snapshots_at_once() {
             Err(error) if stopped == 1 => assert_eq!(error, SnapshotError::Stopped),
             Err(error) => {
                 assert!(
-                    matches!(error, SnapshotError::Connection(_) | SnapshotError::Refused(_)),
+                    matches!(
+                        error,
+                        SnapshotError::Connection(_)
+                            | SnapshotError::Refused(_)
+                            | SnapshotError::SinkFailed { .. }
+                    ),
                     "{error:?}"
                 );
             }
@@ -305,8 +310,10 @@ fn a_hanging_disk_fails_only_its_own_snapshot() {
     let receiver = std::sync::Arc::clone(&two.receiver);
     let release = std::sync::Arc::clone(&receiver.release);
     let error = two.send(1, Bits::new(LARGE)).wait(PATIENCE).expect("an outcome").expect_err("it hangs");
-    let ok =
-        matches!(error, SnapshotError::Refused(_) | SnapshotError::Connection(_) | SnapshotError::Stalled);
+    let ok = matches!(
+        error,
+        SnapshotError::SinkFailed { .. } | SnapshotError::Connection(_) | SnapshotError::Stalled
+    );
     assert!(ok, "{error:?}");
     release.store(true, Ordering::SeqCst);
     two.assert_over(0, &[SnapshotStatus::Failure]);

@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raftring::raftpb::{Message, MessageType, Snapshot, SnapshotMetadata};
-use raftring::snapshot::{SinkError, SnapshotFolder, SnapshotSink, SnapshotSource};
 use raftring::{
-    Config, Cores, CoresConfig, Event, MemberId, Origin, Raft, SnapshotHandle, SnapshotStatus, Via,
+    Config, Cores, CoresConfig, Event, MemberId, Origin, Raft, SinkError, SnapshotFolder, SnapshotHandle,
+    SnapshotSink, SnapshotSource, SnapshotStatus, Via,
 };
 use raftring_testkit::{PATIENCE, wait_until};
 
@@ -137,7 +137,7 @@ impl Raft for Saver {
 
 /// A file sink that fails as configured.
 struct FailingSink {
-    file: Box<raftring::snapshot::FileSink>,
+    file: Box<raftring::FileSink>,
     saves: Saves,
     written: u64,
     release: Arc<AtomicBool>,

@@ -5,6 +5,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use raftring::internals::Counters as _;
 use raftring::{Cores, CoresConfig, Event, MemberId, SnapshotError, SnapshotStatus};
 use raftring_testkit::{Need, PATIENCE, skip, wait_until};
 use socket2::{Domain, Socket, Type};

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use prost::Message as _;
+use raftring::internals::Counters as _;
 use raftring::raftpb::{Message, MessageClass};
 use raftring::{CoresConfig, Event, MemberId};
 use raftring_testkit::{PATIENCE, wait_until};

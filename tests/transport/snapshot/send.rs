@@ -7,8 +7,8 @@ use std::sync::mpsc::{Sender, channel};
 use std::thread::{self, ThreadId};
 use std::time::{Duration, Instant};
 
-use raftring::snapshot::{FileSource, SnapshotSource};
-use raftring::{Event, MemberId, SinkFailure, SnapshotError, SnapshotStatus};
+use raftring::internals::Counters as _;
+use raftring::{Event, FileSource, MemberId, SinkFailure, SnapshotError, SnapshotSource, SnapshotStatus};
 use raftring_testkit::{PATIENCE, wait_until};
 
 use super::fixtures::{Bits, Saves, Two, nice, snapshot};
@@ -298,7 +298,7 @@ fn a_disk_that_fills_up_during_the_transfer_is_reported_to_the_sender() {
         two.receiver.set(Saves::FullAt(full_at));
         let error = two.send(1, Bits::new(40 << 20)).wait(PATIENCE).expect("an outcome").expect_err("full");
         let words = "unexpected http status 507: not enough disk space for the snapshot";
-        assert_eq!(error, SnapshotError::Refused(words.to_owned()));
+        assert_eq!(error, SnapshotError::SinkFailed { failure: SinkFailure::Space, text: words.to_owned() });
     }
     two.assert_over(0, &[SnapshotStatus::Failure; 4]);
 }

@@ -30,7 +30,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftring::raft_rs::Ticker;
+use raftring::internals::Ticker;
 use raftring::{Priority, RequestError};
 
 use self::blame::Part;

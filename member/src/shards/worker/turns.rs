@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftring::raft_rs::Ticker;
+use raftring::internals::Ticker;
 
 use super::context::WorkerContext;
 use super::shard_state::ShardState;

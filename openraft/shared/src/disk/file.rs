@@ -3,7 +3,7 @@
 use std::io::{self, Write};
 use std::path::Path;
 
-use raftring::private_files;
+use raftring::internals::private_files;
 use redb::{Builder, Database, ReadableDatabase, ReadableTableMetadata, StorageBackend, TableHandle};
 use tracing::subscriber::NoSubscriber;
 

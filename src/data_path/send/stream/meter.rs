@@ -5,7 +5,7 @@ use std::mem::take;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::data_path::sampler::Sampler;
+use crate::data_path::measure::sampler::Sampler;
 use crate::metrics::{Compressed, FlushCounts, Follower, Metrics, PeerMetrics, Stage, Stages};
 use crate::proto::codec::StreamKind;
 use crate::proto::compression::Sizes;

@@ -9,8 +9,8 @@ use std::sync::atomic::{AtomicBool, AtomicU8, AtomicUsize, Ordering};
 use std::time::Instant;
 
 pub(crate) use self::state::SendState;
+use crate::data_path::measure::stats::LinkStats;
 use crate::data_path::send::account::Account;
-use crate::data_path::stats::LinkStats;
 use crate::event::DropReason;
 use crate::net::stream_socket::StreamSocket;
 use crate::proto::frame::{Frame, FrameRef};

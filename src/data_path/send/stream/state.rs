@@ -14,7 +14,9 @@ use crate::data_path::send::account::Account;
 use crate::data_path::send::drop_policy::drain;
 use crate::net::stream_socket::{StreamSocket, fits_direct_send};
 use crate::proto::frame::Frame;
-use crate::proto::stream::policy::{Batch, CATCH_UP_WRITES_MAX, SendRate, Sender, Way, Write, WritePolicy};
+use crate::proto::stream::policy::{
+    CATCH_UP_WRITES_MAX, CallShape, SendRate, Sender, Way, Write, WritePolicy,
+};
 use crate::proto::stream::{FLUSH_BYTES, StreamFormat, StreamWriter, StreamWriterConfig};
 use crate::raftpb::ClassCounts;
 use crate::rules::Rule;
@@ -161,8 +163,8 @@ impl SendState {
         let write = match sender {
             Sender::Engine { is_drained } => Write::of_engine(is_drained, bytes),
             Sender::OwnCore { is_first_of_turn } => Write::of_core(is_first_of_turn, bytes),
-            Sender::Thread(batch) => {
-                return self.flush_for_thread(queue, batch, bytes);
+            Sender::Thread(shape) => {
+                return self.flush_for_thread(queue, shape, bytes);
             }
         };
         self.follow(write, queue)
@@ -170,10 +172,10 @@ impl SendState {
 
     /// The rules for a thread need its pace, and the time that its writes take.
     #[inline(never)]
-    fn flush_for_thread(&mut self, queue: &SendQueue<Frame>, batch: Batch, bytes: usize) -> Remaining {
+    fn flush_for_thread(&mut self, queue: &SendQueue<Frame>, shape: CallShape, bytes: usize) -> Remaining {
         let now = clock::now();
         let write = SEND_RATE
-            .with_borrow_mut(|rate| self.policy.who_writes(batch, bytes, now, rate, clock::preemptions));
+            .with_borrow_mut(|rate| self.policy.who_writes(shape, bytes, now, rate, clock::preemptions));
         let remaining = self.follow(write, queue);
         if write == Write::Here {
             SEND_RATE.with_borrow_mut(|rate| rate.handle_written(now, clock::now()));

@@ -63,6 +63,7 @@ pub(super) struct Append {
 }
 
 /// The result of one call of [`LinkDecoder::decode`].
+#[cfg(any(test, feature = "test-support"))]
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct LinkDecoded {
     /// As on a stream, with the size of frames in place of the protobuf sizes.
@@ -95,12 +96,13 @@ impl LinkDecoder {
     ///
     /// # Errors
     /// As for that method.
+    #[cfg(any(test, feature = "test-support"))]
     pub fn decode(&mut self, bytes: &Bytes, out: &mut Batch) -> Result<LinkDecoded, DecodeError> {
         let decoded = self.decode_units(bytes, out)?;
         Ok(LinkDecoded { decoded, echo: self.echo.take(), end: self.end.take() })
     }
 
-    /// Like [`LinkDecoder::decode`], but leaves an echo or the end in their fields.
+    /// Decodes the complete frames, and leaves an echo or the end in their fields.
     #[inline]
     pub(crate) fn decode_units(&mut self, bytes: &Bytes, out: &mut Batch) -> Result<Decoded, DecodeError> {
         let mut step = Decoding::new(bytes, out);

@@ -15,7 +15,7 @@ use crate::proto::codec::encode::{put_entry_frames, put_message};
 use crate::proto::codec::varint::FieldWriter;
 use crate::proto::codec::wrapped::put_rpc;
 use crate::proto::codec::{Dialect, SPARE_MAX, Sink, StreamKind};
-use crate::proto::frame::{Frame, FrameRef};
+use crate::proto::frame::FrameRef;
 use crate::raftpb::{Entry, Message};
 
 /// Maximum size of data in a run of appends: with its framing, it fits the minimum space of a sink.
@@ -54,7 +54,10 @@ impl LinkEncoder {
     }
 
     /// Writes one message, or the frame that it wraps.
+    #[cfg(any(test, feature = "test-support"))]
     pub fn encode(&self, message: &Message, sink: &mut impl Sink) -> usize {
+        use crate::proto::frame::Frame;
+
         if Frame::is_wrapped(message) {
             self.encode_frame(Frame::unwrap(message.clone()).view(), sink)
         } else {

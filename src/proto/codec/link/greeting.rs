@@ -34,7 +34,7 @@ impl Hello {
 }
 
 /// Appends an `end` frame with the first 256 bytes of `reason` to `out`.
-pub fn write_end(out: &mut Vec<u8>, reason: &str) {
+pub(crate) fn write_end(out: &mut Vec<u8>, reason: &str) {
     let len = reason.floor_char_boundary(GREETING_BYTES_MAX);
     out.extend(frame_head(END, 0, len));
     out.extend(&reason.as_bytes()[..len]);

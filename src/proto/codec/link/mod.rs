@@ -9,10 +9,13 @@ mod decoder;
 mod encoder;
 mod greeting;
 
+#[cfg(any(test, feature = "test-support"))]
+pub use decoder::LinkDecoded;
+pub use decoder::LinkDecoder;
 pub(crate) use decoder::parse_head;
-pub use decoder::{LinkDecoded, LinkDecoder};
 pub use encoder::{EncodedRun, LinkEncoder};
-pub use greeting::{Greeting, Hello, parse_greeting, write_end};
+pub(crate) use greeting::write_end;
+pub use greeting::{Greeting, Hello, parse_greeting};
 
 /// The beginning of every frame.
 pub(crate) const HEAD_BYTES: usize = 8;
@@ -52,16 +55,16 @@ const SKIPPED: u8 = 128;
 const DISCARDING: u8 = SKIPPED;
 
 /// A feature bit of a hello: the sender accepts messages of groups other than 0.
-pub const GROUPS: u64 = 1;
+pub(crate) const GROUPS: u64 = 1;
 
 /// A feature bit of a hello: the sender accepts the bytes of an engine, and no messages of group 0.
-pub const ENGINE: u64 = 2;
+pub(crate) const ENGINE: u64 = 2;
 
 /// A feature bit of a hello: the sender is an engine that grants and obeys credits on the urgent link.
-pub const CREDITS: u64 = 4;
+pub(crate) const CREDITS: u64 = 4;
 
 /// A feature bit of a hello: the sender accepts compressed frames on the bulk link, and compressed snapshots.
-pub const DECOMPRESSES: u64 = 8;
+pub(crate) const DECOMPRESSES: u64 = 8;
 
 /// A flag of an opaque frame: the message has the priority of bulk data.
 const IS_BULK: u8 = 1;

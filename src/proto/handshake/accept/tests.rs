@@ -29,7 +29,7 @@ impl Membership for Members {
 const GOOD: &str = "X-Etcd-Cluster-ID: 1a2b\r\nX-Server-Version: 3.4.23\r\n\
                     X-Min-Cluster-Version: 3.0.0\r\nX-Raft-To: b\r\n";
 
-fn ask(line: &str, headers: &str) -> Result<Accepted, Refused> {
+fn ask(line: &str, headers: &str) -> Result<Accepted, RefusedRequest> {
     let wire = format!("{line} HTTP/1.1\r\nHost: a\r\n{headers}\r\n");
     let found = HeadSearch::request().find(wire.as_bytes()).expect("acceptable");
     let head = RequestHead::parse(found.expect("whole")).expect("valid");

@@ -26,7 +26,8 @@ impl Thread {
         self.now += pause;
         let (policy, waiting) = &mut self.peers[peer];
         *waiting += bytes;
-        let decision = policy.who_writes(Batch::SeveralMessages, *waiting, self.now, &mut self.rate, || 0);
+        let decision =
+            policy.who_writes(CallShape::SeveralMessages, *waiting, self.now, &mut self.rate, || 0);
         if decision == Write::Here {
             let began = self.now;
             self.now += WRITE;

@@ -1,24 +1,22 @@
-//! The compressed frames and snapshots of 0.7.0 (576d24ff). A socket plays the peer.
+//! Compressed frames and snapshots.
 //!
-//! The transport reads the bytes that 0.7.0 wrote. Another version of zstd may write other bytes, so the tests expand what the
-//! transport writes, within the limits of that release.
+//! The transport reads recorded bytes. Another version of zstd may write other bytes, so the tests expand what the transport
+//! writes, within the limits that its peers have.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
-use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
 
 use prost::Message as _;
 use raftring::raftpb::{Message, MessageType, Snapshot, SnapshotMetadata};
-use raftring::{Compression, Config, Listen, MemberId, Priority, StreamKind, Transport};
+use raftring::{Compression, MemberId, Priority, StreamKind};
 use raftring_testkit::{PATIENCE, wait_for};
 use zstd_safe::{DCtx, DParameter, InBuffer, OutBuffer};
 
-use super::engine_links::{LINKS, Node, cores, dial, read_any_frame, read_frame};
-use super::host::{Database, Full, Inbox};
+use super::hello::{LINKS, Node, cores, dial, read_any_frame, read_frame};
 use crate::common::client::{Request, exchange, read_head};
 use crate::common::dead_endpoint::DeadEndpoint;
-use crate::common::{CLUSTER, Member, disable_timeouts};
+use crate::common::{Member, disable_timeouts};
+use crate::snapshot::fixtures::{Bits, Saver, member};
 
 /// The features are groups, an engine, credits and compression.
 const HELLO_OF_ENGINE: &[u8] = b"\x18\0\0\0\0\0\0\0\x05\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\x0f\0\0\0\0\0\0\0";
@@ -84,7 +82,7 @@ impl Expander {
 }
 
 #[test]
-fn the_compressed_frames_of_the_release_are_read() {
+fn recorded_compressed_frames_are_read() {
     let cores = cores();
     let peer = DeadEndpoint::refusing();
     let node = Node::start(&cores, peer.url());
@@ -99,7 +97,7 @@ fn the_compressed_frames_of_the_release_are_read() {
 }
 
 #[test]
-fn the_release_can_expand_the_frames_of_a_link() {
+fn a_peer_can_expand_the_frames_of_a_link() {
     let cores = cores();
     let peer = DeadEndpoint::refusing();
     let node = Node::start_with(&cores, peer.url(), |config| {
@@ -122,22 +120,17 @@ fn the_release_can_expand_the_frames_of_a_link() {
 }
 
 #[test]
-fn the_compressed_snapshot_of_the_release_is_stored() {
+fn a_recorded_compressed_snapshot_is_stored() {
     let cores = cores();
-    let inbox = Inbox::new();
-    let raft = Arc::new(Full { small: inbox.raft, looked_at: AtomicUsize::new(0), saved: Arc::default() });
-    let mut config = Config::new(2, CLUSTER);
-    disable_timeouts(&mut config);
-    config.listen = Listen::Address(([127, 0, 0, 1], 0).into());
-    let saved = Arc::clone(&raft.saved);
-    let transport = Transport::start(config, &cores, raft).expect("it starts").stop_on_drop();
+    let saver = Saver::new();
+    let two = member(2, &cores, &saver, disable_timeouts);
 
     let mut request = Request::post().header("X-Server-From", "1");
     request.path = "/raft/snapshot".to_owned();
-    let response = exchange(transport.local_addrs()[0], &request.body(SNAPSHOT));
+    let response = exchange(two.transport().local_addrs()[0], &request.body(SNAPSHOT));
     assert!(response.starts_with("HTTP/1.1 204 "), "{response}");
-    assert_eq!(inbox.messages.recv_timeout(PATIENCE).expect("the message").1.snapshot_index(), 7);
-    assert!(*saved.lock().expect("no panic") == database());
+    assert_eq!(saver.inner.next(PATIENCE).expect("the message").message.snapshot_index(), 7);
+    assert!(saver.database(7) == Some(database()));
 }
 
 fn read_chunked_body(stream: TcpStream) -> Vec<u8> {
@@ -157,7 +150,7 @@ fn read_chunked_body(stream: TcpStream) -> Vec<u8> {
 }
 
 #[test]
-fn the_release_can_expand_a_snapshot() {
+fn a_peer_can_expand_a_snapshot() {
     let cores = cores();
     let peer = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let member = Member::start(1, &cores, ([127, 0, 0, 1], 0).into(), |config| {
@@ -171,7 +164,8 @@ fn the_release_can_expand_a_snapshot() {
         .expect("a valid peer");
     let _link = dial(transport, LINKS[1].1, HELLO_OF_RAFT);
     assert_eq!(transport.until_linked(2, StreamKind::Msgapp).wait(PATIENCE), Ok(()));
-    let _sent = transport.send_snapshot(snapshot(), Database(database()));
+    let _sent =
+        transport.send_snapshot(snapshot(), Bits { bytes: database().into(), ..Bits::new(database().len()) });
 
     // The member also dials and probes. Those connections stay open, so that it does not repeat them.
     let mut others = Vec::new();

@@ -41,7 +41,7 @@ pub struct PeerStats {
     /// first sample. Rounding makes them up to 1/16 too low.
     pub answer_times: Option<Latency>,
     /// By reason and class.
-    pub(crate) dropped: [[u64; MessageClass::ALL.len()]; DropReason::EVERY.len()],
+    pub(crate) dropped: [[u64; MessageClass::ALL.len()]; DropReason::ALL.len()],
 }
 
 impl PeerStats {

@@ -10,13 +10,13 @@ use std::net::SocketAddr;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::task::{Context, Wake, Waker};
+use std::task::{Context, Poll, Wake, Waker};
 use std::time::{Duration, Instant};
 
 use crate::buf::Pool;
 use crate::config::Config;
 use crate::cores::Cores;
-use crate::data_path::stats::PeerStats;
+use crate::data_path::measure::stats::PeerStats;
 use crate::id::MemberId;
 use crate::inputs::ready::ReadyInputs;
 #[cfg(feature = "tokio")]
@@ -90,8 +90,8 @@ impl<T: Send + 'static> ThreadInputs<T> {
         (peers, Self(inputs))
     }
 
-    pub fn take(&mut self) -> Option<Input<T>> {
-        self.0.poll_input(now(), false).then(|| self.0.ready.next().unwrap_or(Input::Stopped))
+    pub fn poll(&mut self) -> Poll<Option<Input<T>>> {
+        if self.0.poll_input(now(), false) { Poll::Ready(self.0.ready.next()) } else { Poll::Pending }
     }
 
     pub fn begin_wait(&self) -> bool {

@@ -9,13 +9,13 @@ use std::time::Instant;
 
 use bytes::Bytes;
 
-use super::faults::MessagePath;
-use super::groups::Groups;
-use super::peer::PeerShared;
-use super::peer_table::{PeerTable, Peers, PeersMut};
-use super::receive::application::Application;
-use super::send::drop_policy::drain;
-use super::send::stream::Drained;
+use crate::data_path::receive::application::Application;
+use crate::data_path::send::drop_policy::drain;
+use crate::data_path::send::stream::Drained;
+use crate::data_path::shared::faults::MessagePath;
+use crate::data_path::shared::groups::Groups;
+use crate::data_path::shared::peer::PeerShared;
+use crate::data_path::shared::peer_table::{PeerTable, Peers, PeersMut};
 use arc_swap::ArcSwap;
 
 use crate::config::Config;

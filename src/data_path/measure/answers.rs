@@ -4,8 +4,8 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
-use super::peer::PeerShared;
-use super::transport::TransportShared;
+use crate::data_path::shared::peer::PeerShared;
+use crate::data_path::shared::transport::TransportShared;
 use crate::event::Event;
 use crate::metrics::Latency;
 use crate::proto::answers::{AppendTimer, Change, Filter};

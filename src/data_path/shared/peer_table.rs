@@ -10,7 +10,7 @@ use std::sync::{Arc, RwLockReadGuard, RwLockWriteGuard};
 use arc_swap::{ArcSwap, Guard};
 use rustc_hash::FxHashMap;
 
-use super::peer::PeerShared;
+use crate::data_path::shared::peer::PeerShared;
 use crate::id::MemberId;
 use crate::sync::RwLock;
 

@@ -5,16 +5,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Instant;
 
-use super::activity::Connected;
-use super::answers::Answers;
-use super::faults::{MessagePath, PeerFaults};
-use super::pending::Pending;
-use super::send::account::Account;
-use super::send::drops::Drops;
-use super::send::stream::meter::Meters;
-use super::send::stream::{Carries, SendState, StreamSender, enqueue};
-use super::stats::PeerStats;
-use super::transport::TransportShared;
+use crate::data_path::measure::answers::Answers;
+use crate::data_path::measure::stats::PeerStats;
+use crate::data_path::requests::pending::Pending;
+use crate::data_path::send::account::Account;
+use crate::data_path::send::drops::Drops;
+use crate::data_path::send::stream::meter::Meters;
+use crate::data_path::send::stream::{Carries, SendState, StreamSender, enqueue};
+use crate::data_path::shared::activity::Connected;
+use crate::data_path::shared::faults::{MessagePath, PeerFaults};
+use crate::data_path::shared::transport::TransportShared;
 use crate::event::DropReason;
 use crate::id::MemberId;
 use crate::metrics::{Follower, PeerMetrics, RoundTrips};
@@ -65,7 +65,7 @@ pub(crate) struct PeerShared {
     pub(crate) posts: Account,
     pub(crate) stopped: AtomicBool,
     /// The peer is stopped, and has no task any more.
-    pub(super) has_ended: AtomicBool,
+    pub(in crate::data_path) has_ended: AtomicBool,
     /// What follows the end of a peer that moves to another core.
     pub(crate) after_end: Mutex<Option<AfterEnd>>,
     pub(crate) drops: Drops,
@@ -197,7 +197,7 @@ impl PeerShared {
     }
 
     /// Queues a message for `POST /raft`.
-    pub(super) fn post(&self, message: Message) -> Result<(), DropReason> {
+    pub(in crate::data_path) fn post(&self, message: Message) -> Result<(), DropReason> {
         // The message is counted first, because the core may complete its POST at once.
         self.posts.accept(1);
         let check = |_: &Message| if self.is_retired() { Err(DropReason::Stopped) } else { Ok(()) };

@@ -1,4 +1,4 @@
-//! The orderly close of 0.7.0 (576d24ff). A socket plays the peer, with literal bytes.
+//! The orderly close.
 
 use std::io::Write;
 use std::time::{Duration, Instant};
@@ -7,7 +7,7 @@ use raftring::Priority;
 use raftring_testkit::{PATIENCE, wait_for};
 
 use super::credits::{CREDIT_OF_4_MIB, VOTE, dial_urgent};
-use super::engine_links::{HEARTBEAT, Node, cores, read_any_frame};
+use super::hello::{HEARTBEAT, Node, cores, read_any_frame};
 use crate::common::NEVER;
 use crate::common::client::read_to_end;
 use crate::common::dead_endpoint::DeadEndpoint;

@@ -35,7 +35,7 @@ const SMALL_READS_TO_SHRINK: u8 = 8;
 const _: () = assert!(READ_BYTES_MIN < BLOCK_BYTES[0]);
 
 #[derive(Debug)]
-pub(in crate::proto) struct Inbox {
+pub(in crate::proto) struct ReadBuffer {
     pool: Pool,
     /// `None` while the kernel reads into it.
     block: Option<Block>,
@@ -49,7 +49,7 @@ pub(in crate::proto) struct Inbox {
     copies: BytesMut,
 }
 
-impl Inbox {
+impl ReadBuffer {
     /// A buffer that begins with `rest`, the raw bytes that followed the head. Large frames are counted in
     /// `share`.
     pub(in crate::proto) fn new(pool: Pool, rest: &[u8], share: Share) -> Self {
@@ -94,7 +94,7 @@ impl Inbox {
         &mut free[..room]
     }
 
-    /// A read has filled so many bytes of [`Inbox::spare`].
+    /// A read has filled so many bytes of [`ReadBuffer::spare`].
     #[inline]
     pub(in crate::proto) fn commit(&mut self, count: usize) {
         let asked = self.spare().len();
@@ -129,7 +129,7 @@ impl Inbox {
         self.block.as_ref().map_or(&[], |block| &block[self.marks.raw..self.marks.filled])
     }
 
-    /// The undecoded body, in memory that slices may keep. Call [`Inbox::consume`] afterwards.
+    /// The undecoded body, in memory that slices may keep. Call [`ReadBuffer::consume`] afterwards.
     ///
     /// Copying a small body allocates nothing as long as the application keeps no slices.
     #[inline]
@@ -218,7 +218,7 @@ impl Inbox {
         self.marks.end - self.marks.start + self.marks.filled - self.marks.raw
     }
 
-    /// Takes another block, as [`Inbox::block_for`], and moves the undecoded data into it.
+    /// Takes another block, as [`ReadBuffer::block_for`], and moves the undecoded data into it.
     fn refill(&mut self, old: &[u8], bytes: usize, fits: RangeInclusive<usize>) {
         let Marks { start, end, raw, filled } = self.marks;
         let body = end - start;
@@ -257,17 +257,17 @@ mod tests {
 
     static BUDGET: Budget = Budget::new();
 
-    fn inbox(rest: &[u8]) -> Inbox {
-        Inbox::new(Pool::new(), rest, Share::of(&BUDGET))
+    fn read_buffer(rest: &[u8]) -> ReadBuffer {
+        ReadBuffer::new(Pool::new(), rest, Share::of(&BUDGET))
     }
 
     /// Reads `bytes` in one piece as if they were unframed body.
-    fn read(inbox: &mut Inbox, bytes: &[u8]) -> usize {
-        let (mut block, range) = inbox.lend();
+    fn read(read_buffer: &mut ReadBuffer, bytes: &[u8]) -> usize {
+        let (mut block, range) = read_buffer.lend();
         let count = range.len().min(bytes.len());
         block[range.start..range.start + count].copy_from_slice(&bytes[..count]);
-        inbox.restore(block, count);
-        let (_, marks) = inbox.parts();
+        read_buffer.restore(block, count);
+        let (_, marks) = read_buffer.parts();
         marks.end = marks.filled;
         marks.raw = marks.filled;
         count
@@ -276,76 +276,79 @@ mod tests {
     #[test]
     fn idle_connections_use_small_blocks_and_busy_ones_large_blocks() {
         let pool = Pool::new();
-        let mut inbox = Inbox::new(pool.clone(), b"", Share::of(&BUDGET));
+        let mut read_buffer = ReadBuffer::new(pool.clone(), b"", Share::of(&BUDGET));
         let data = vec![7; 1 << 20];
         for _ in 0..4 {
-            read(&mut inbox, &data);
-            let stable = inbox.stabilise();
+            read(&mut read_buffer, &data);
+            let stable = read_buffer.stabilise();
             let all = stable.body.len();
-            inbox.consume(stable, all);
+            read_buffer.consume(stable, all);
         }
-        assert_eq!(inbox.capacity(), BLOCK_BYTES[2]);
+        assert_eq!(read_buffer.capacity(), BLOCK_BYTES[2]);
         for _ in 0..40 {
-            read(&mut inbox, b"beat");
-            let stable = inbox.stabilise();
-            inbox.consume(stable, 4);
+            read(&mut read_buffer, b"beat");
+            let stable = read_buffer.stabilise();
+            read_buffer.consume(stable, 4);
         }
-        assert_eq!(inbox.capacity(), BLOCK_BYTES[0]);
+        assert_eq!(read_buffer.capacity(), BLOCK_BYTES[0]);
         assert_eq!(pool.stats().out, [1, 0, 0]);
     }
 
     #[test]
     fn memory_grows_with_bytes_received_and_not_with_declared_length() {
-        let mut inbox = inbox(b"");
+        let mut read_buffer = read_buffer(b"");
         let mut arrived = 0;
         for size in [1, 100, 5_000, 50_000, 300_000, 3_000_000] {
             while arrived < size {
-                arrived += read(&mut inbox, &vec![1; (size - arrived).min(10_000)]);
-                inbox.make_room(usize::MAX, 0).expect("room");
+                arrived += read(&mut read_buffer, &vec![1; (size - arrived).min(10_000)]);
+                read_buffer.make_room(usize::MAX, 0).expect("room");
             }
-            assert!(inbox.capacity() <= (2 * arrived + 10_000).max(BLOCK_BYTES[2]), "{arrived} arrived");
-            assert_eq!(inbox.body().len(), arrived);
+            assert!(
+                read_buffer.capacity() <= (2 * arrived + 10_000).max(BLOCK_BYTES[2]),
+                "{arrived} arrived"
+            );
+            assert_eq!(read_buffer.body().len(), arrived);
         }
     }
 
     #[test]
     fn a_partial_tail_moves_to_the_next_block_when_its_block_is_sealed() {
         let pool = Pool::new();
-        let mut inbox = Inbox::new(pool, &[5; 40_000], Share::of(&BUDGET));
-        let (_, marks) = inbox.parts();
+        let mut read_buffer = ReadBuffer::new(pool, &[5; 40_000], Share::of(&BUDGET));
+        let (_, marks) = read_buffer.parts();
         (marks.end, marks.raw) = (39_990, 39_995);
-        let stable = inbox.stabilise();
+        let stable = read_buffer.stabilise();
         assert!(stable.sealed.is_some());
-        inbox.consume(stable, 39_000);
-        assert_eq!(inbox.body(), &[5; 990]);
-        assert_eq!(*inbox.parts().1, Marks { start: 0, end: 990, raw: 990, filled: 995 });
+        read_buffer.consume(stable, 39_000);
+        assert_eq!(read_buffer.body(), &[5; 990]);
+        assert_eq!(*read_buffer.parts().1, Marks { start: 0, end: 990, raw: 990, filled: 995 });
     }
 
     #[test]
     fn a_small_body_is_copied_and_its_block_is_reused() {
         let pool = Pool::new();
-        let mut inbox = Inbox::new(pool.clone(), &[], Share::of(&BUDGET));
-        inbox.class = 1;
-        inbox.swap_class();
-        read(&mut inbox, &[3; BLOCK_BYTES[1] / SEAL_PART - 1]);
-        let stable = inbox.stabilise();
+        let mut read_buffer = ReadBuffer::new(pool.clone(), &[], Share::of(&BUDGET));
+        read_buffer.class = 1;
+        read_buffer.swap_class();
+        read(&mut read_buffer, &[3; BLOCK_BYTES[1] / SEAL_PART - 1]);
+        let stable = read_buffer.stabilise();
         assert!(stable.sealed.is_none());
         let kept = stable.body.clone();
         let all = kept.len();
-        inbox.consume(stable, all);
+        read_buffer.consume(stable, all);
         assert_eq!(pool.stats().out, [0, 1, 0], "nothing pins the block");
-        read(&mut inbox, &[4; 100]);
+        read(&mut read_buffer, &[4; 100]);
         assert!(kept.iter().all(|&byte| byte == 3));
     }
 
     #[test]
     fn copies_of_small_bodies_reuse_memory_without_slices() {
-        let mut inbox = inbox(&[]);
+        let mut read_buffer = read_buffer(&[]);
         let mut copy = |byte: u8| {
-            read(&mut inbox, &[byte; 100]);
-            let stable = inbox.stabilise();
+            read(&mut read_buffer, &[byte; 100]);
+            let stable = read_buffer.stabilise();
             let body = stable.body.clone();
-            inbox.consume(stable, 100);
+            read_buffer.consume(stable, 100);
             body
         };
         let address = copy(1).as_ptr();
@@ -358,35 +361,35 @@ mod tests {
     #[test]
     fn a_sealed_block_is_pinned_by_its_slices_and_by_nothing_else() {
         let pool = Pool::new();
-        let mut inbox = Inbox::new(pool.clone(), &[], Share::of(&BUDGET));
-        inbox.class = 1;
-        inbox.swap_class();
-        read(&mut inbox, &[3; BLOCK_BYTES[1] / SEAL_PART]);
-        let stable = inbox.stabilise();
+        let mut read_buffer = ReadBuffer::new(pool.clone(), &[], Share::of(&BUDGET));
+        read_buffer.class = 1;
+        read_buffer.swap_class();
+        read(&mut read_buffer, &[3; BLOCK_BYTES[1] / SEAL_PART]);
+        let stable = read_buffer.stabilise();
         assert!(stable.sealed.is_some());
         let slice = stable.body.slice(5..9);
-        inbox.consume(stable, BLOCK_BYTES[1] / SEAL_PART);
+        read_buffer.consume(stable, BLOCK_BYTES[1] / SEAL_PART);
         assert_eq!(pool.stats().out, [0, 2, 0]);
-        read(&mut inbox, &[4; 100]);
+        read(&mut read_buffer, &[4; 100]);
         assert_eq!(slice, [3; 4][..]);
         drop(slice);
         assert_eq!(pool.stats().out, [0, 1, 0]);
-        drop(inbox);
+        drop(read_buffer);
         assert_eq!(pool.stats().out_bytes(), 0);
     }
 
     #[test]
     fn a_tail_at_the_end_of_its_block_is_moved_to_the_front() {
         let pool = Pool::new();
-        let mut inbox = Inbox::new(pool, &[], Share::of(&BUDGET));
-        inbox.class = 1;
-        inbox.swap_class();
-        read(&mut inbox, &[1; BLOCK_BYTES[1] - 1_000]);
-        inbox.marks.start = inbox.marks.end - 500; // all decoded except a tail
-        inbox.make_room(10_000, 0).expect("room");
-        assert_eq!((inbox.body(), inbox.capacity()), (&[1; 500][..], BLOCK_BYTES[1]));
-        assert_eq!(*inbox.parts().1, Marks { start: 0, end: 500, raw: 500, filled: 500 });
-        let (_, range) = inbox.lend();
+        let mut read_buffer = ReadBuffer::new(pool, &[], Share::of(&BUDGET));
+        read_buffer.class = 1;
+        read_buffer.swap_class();
+        read(&mut read_buffer, &[1; BLOCK_BYTES[1] - 1_000]);
+        read_buffer.marks.start = read_buffer.marks.end - 500; // all decoded except a tail
+        read_buffer.make_room(10_000, 0).expect("room");
+        assert_eq!((read_buffer.body(), read_buffer.capacity()), (&[1; 500][..], BLOCK_BYTES[1]));
+        assert_eq!(*read_buffer.parts().1, Marks { start: 0, end: 500, raw: 500, filled: 500 });
+        let (_, range) = read_buffer.lend();
         assert_eq!(range, 500..BLOCK_BYTES[1]);
     }
 
@@ -401,59 +404,59 @@ mod tests {
             share.resize(64 << 20).expect("room");
             share
         });
-        let mut inbox = inbox(b"");
-        inbox.share = Share::of(&NONE);
-        inbox.class = 2;
-        inbox.swap_class();
-        read(&mut inbox, &[1; READ_BYTES_MAX]);
-        let stable = inbox.stabilise();
-        inbox.consume(stable, 10);
-        assert_eq!(inbox.body().len(), READ_BYTES_MAX - 10);
-        assert_eq!(inbox.make_room(usize::MAX, 0), Err(NoRoom));
-        assert_eq!(inbox.body().len(), READ_BYTES_MAX - 10, "the data stays readable after the error");
+        let mut read_buffer = read_buffer(b"");
+        read_buffer.share = Share::of(&NONE);
+        read_buffer.class = 2;
+        read_buffer.swap_class();
+        read(&mut read_buffer, &[1; READ_BYTES_MAX]);
+        let stable = read_buffer.stabilise();
+        read_buffer.consume(stable, 10);
+        assert_eq!(read_buffer.body().len(), READ_BYTES_MAX - 10);
+        assert_eq!(read_buffer.make_room(usize::MAX, 0), Err(NoRoom));
+        assert_eq!(read_buffer.body().len(), READ_BYTES_MAX - 10, "the data stays readable after the error");
     }
 
     #[test]
     fn bytes_kept_by_the_decoder_count_against_the_budget() {
-        let mut inbox = inbox(b"");
-        assert_eq!(inbox.make_room(1, READ_BYTES_MAX), Ok(()));
-        assert_eq!(inbox.share.bytes(), 0, "what any connection may hold");
-        read(&mut inbox, &[1; 4_000]);
-        while inbox.held() <= READ_BYTES_MAX {
-            inbox.make_room(usize::MAX, 0).expect("room");
-            read(&mut inbox, &[1; READ_BYTES_MAX]);
+        let mut read_buffer = read_buffer(b"");
+        assert_eq!(read_buffer.make_room(1, READ_BYTES_MAX), Ok(()));
+        assert_eq!(read_buffer.share.bytes(), 0, "what any connection may hold");
+        read(&mut read_buffer, &[1; 4_000]);
+        while read_buffer.held() <= READ_BYTES_MAX {
+            read_buffer.make_room(usize::MAX, 0).expect("room");
+            read(&mut read_buffer, &[1; READ_BYTES_MAX]);
         }
-        inbox.make_room(usize::MAX, 0).expect("room");
-        let alone = inbox.share.bytes();
-        assert_eq!(alone, inbox.capacity());
-        inbox.make_room(1, 1 << 20).expect("room");
-        assert_eq!(inbox.share.bytes(), alone + (1 << 20));
-        let stable = inbox.stabilise();
+        read_buffer.make_room(usize::MAX, 0).expect("room");
+        let alone = read_buffer.share.bytes();
+        assert_eq!(alone, read_buffer.capacity());
+        read_buffer.make_room(1, 1 << 20).expect("room");
+        assert_eq!(read_buffer.share.bytes(), alone + (1 << 20));
+        let stable = read_buffer.stabilise();
         let all = stable.body.len();
-        inbox.consume(stable, all);
-        assert_eq!(inbox.share.bytes(), alone + (1 << 20), "until it is known what the decoder keeps");
-        inbox.make_room(1, 1 << 20).expect("less");
-        assert_eq!(inbox.share.bytes(), 1 << 20);
-        inbox.make_room(1, 0).expect("less");
-        assert_eq!(inbox.share.bytes(), 0);
+        read_buffer.consume(stable, all);
+        assert_eq!(read_buffer.share.bytes(), alone + (1 << 20), "until it is known what the decoder keeps");
+        read_buffer.make_room(1, 1 << 20).expect("less");
+        assert_eq!(read_buffer.share.bytes(), 1 << 20);
+        read_buffer.make_room(1, 0).expect("less");
+        assert_eq!(read_buffer.share.bytes(), 0);
     }
 
     #[test]
     fn the_range_to_read_into_is_never_empty() {
         for rest in [0, 1, 4_000, 4_096, 64 << 10, 256 << 10, 1 << 20] {
-            let mut inbox = inbox(&vec![1; rest]);
-            let (block, range) = inbox.lend();
+            let mut read_buffer = read_buffer(&vec![1; rest]);
+            let (block, range) = read_buffer.lend();
             assert!(range.len() >= READ_BYTES_MIN, "{range:?} behind {rest} bytes");
-            inbox.restore(block, 0);
-            let (_, marks) = inbox.parts();
+            read_buffer.restore(block, 0);
+            let (_, marks) = read_buffer.parts();
             (marks.end, marks.raw) = (rest, rest);
             for need in [1, 100_000, usize::MAX] {
-                inbox.make_room(need, 0).expect("room");
-                let (block, range) = inbox.lend();
+                read_buffer.make_room(need, 0).expect("room");
+                let (block, range) = read_buffer.lend();
                 assert!(range.len() >= READ_BYTES_MIN && range.len() <= READ_BYTES_MAX);
                 let count = range.len() - 1;
-                inbox.restore(block, count);
-                let (_, marks) = inbox.parts();
+                read_buffer.restore(block, count);
+                let (_, marks) = read_buffer.parts();
                 (marks.end, marks.raw) = (marks.filled, marks.filled);
             }
         }

@@ -1,4 +1,4 @@
-//! The hello and the frames with which 0.6.0 carries an engine's own messages. A socket plays the peer, with literal bytes.
+//! The hello, and the frames of an engine's own messages.
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -19,7 +19,7 @@ const HELLO_OF_CLIENT: &[u8] = b"\x18\0\0\0\0\0\0\0\x05\0\0\0\0\0\0\0\0\0\0\0\0\
 /// A server counts the link that it accepts.
 const HELLO_OF_SERVER: &[u8] = b"\x18\0\0\0\0\0\0\0\x05\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\x03\0\0\0\0\0\0\0";
 
-/// Release 0.5.0 sends this hello, and so does a transport for Raft messages.
+/// A transport for Raft messages sends this hello.
 const HELLO_WITHOUT_ENGINE: &[u8] = b"\x18\0\0\0\0\0\0\0\x05\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0";
 
 pub(super) const HEARTBEAT: &[u8] = b"\0\0\0\0\x04\0\0\0";
@@ -97,10 +97,10 @@ pub(super) fn read_frame(link: &mut TcpStream) -> Vec<u8> {
 
 /// The start is random. A later release may add features and bytes.
 #[track_caller]
-fn assert_hello(found: &[u8], released: &[u8]) {
-    assert_eq!(found[4..8], released[4..8], "the type and the flags");
-    assert_eq!(found[16..24], released[16..24], "the number of links");
-    assert_eq!(found[24] & 0b11, released[24], "the features");
+fn assert_hello(found: &[u8], expected: &[u8]) {
+    assert_eq!(found[4..8], expected[4..8], "the type and the flags");
+    assert_eq!(found[16..24], expected[16..24], "the number of links");
+    assert_eq!(found[24] & 0b11, expected[24], "the features");
 }
 
 /// Opens a link as member 2. Returns it with the hello of the server.
@@ -116,7 +116,7 @@ pub(super) fn dial(transport: &Transport, path: &str, hello: &[u8]) -> (TcpStrea
 }
 
 #[test]
-fn an_engine_accepts_the_links_of_the_release() {
+fn an_engine_accepts_links() {
     let cores = cores();
     let peer = DeadEndpoint::refusing();
     let node = Node::start(&cores, peer.url());
@@ -128,7 +128,7 @@ fn an_engine_accepts_the_links_of_the_release() {
 }
 
 #[test]
-fn an_engine_dials_the_links_of_the_release() {
+fn an_engine_dials_links() {
     let cores = cores();
     let peer = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let node = Node::start(&cores, format!("http://{}", peer.local_addr().expect("an address")));
@@ -154,7 +154,7 @@ fn an_engine_dials_the_links_of_the_release() {
     }
 }
 
-/// Release 0.5.0 would close the link at such a frame.
+/// It would close the link at such a frame.
 #[test]
 fn a_peer_without_the_feature_gets_no_message_of_an_engine() {
     let cores = cores();

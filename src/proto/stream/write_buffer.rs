@@ -28,7 +28,7 @@ pub enum BodyFraming {
 }
 
 #[derive(Debug)]
-pub(in crate::proto) struct Outbox {
+pub(in crate::proto) struct WriteBuffer {
     pool: Pool,
     framing: BodyFraming,
     /// What waits for a flush, framing included.
@@ -39,7 +39,7 @@ pub(in crate::proto) struct Outbox {
     busy: bool,
 }
 
-impl Outbox {
+impl WriteBuffer {
     pub(in crate::proto) fn new(pool: Pool, framing: BodyFraming) -> Self {
         Self { pool, framing, chain: Box::default(), referred: 0, header: None, busy: false }
     }
@@ -128,7 +128,7 @@ fn empty(written: &mut Chain, busy: bool) {
     }
 }
 
-impl Sink for Outbox {
+impl Sink for WriteBuffer {
     const REFERRED_BYTES_MIN: usize = PAYLOAD_BY_REFERENCE_MIN;
 
     #[inline]
@@ -169,9 +169,9 @@ mod tests {
     use super::*;
     use crate::buf::BLOCK_BYTES;
 
-    fn chunked() -> (Outbox, Pool) {
+    fn chunked() -> (WriteBuffer, Pool) {
         let pool = Pool::new();
-        (Outbox::new(pool.clone(), BodyFraming::Chunked), pool)
+        (WriteBuffer::new(pool.clone(), BodyFraming::Chunked), pool)
     }
 
     fn payload(len: usize) -> Bytes {
@@ -180,32 +180,32 @@ mod tests {
 
     #[test]
     fn a_flush_is_one_chunk_with_its_size() {
-        let (mut outbox, _) = chunked();
+        let (mut write_buffer, _) = chunked();
         for size in [1, 15, 16, 4_000, 100_000] {
             let data = payload(size);
-            outbox.put_slice(&data[..size / 2]);
-            outbox.spare(3)[..3].copy_from_slice(b"abc");
-            outbox.commit(3);
-            outbox.put_slice(&data[size / 2..]);
-            let gathered = outbox.chain.len();
-            let wire = outbox.flush().to_vec();
+            write_buffer.put_slice(&data[..size / 2]);
+            write_buffer.spare(3)[..3].copy_from_slice(b"abc");
+            write_buffer.commit(3);
+            write_buffer.put_slice(&data[size / 2..]);
+            let gathered = write_buffer.chain.len();
+            let wire = write_buffer.flush().to_vec();
             let header = format!("{:08x}\r\n", size + 3);
             assert_eq!(gathered, header.len() + size + 3);
             let body = [&data[..size / 2], b"abc", &data[size / 2..]].concat();
             assert_eq!(wire, [header.as_bytes(), &body, b"\r\n"].concat());
-            assert!(outbox.chain.is_empty());
+            assert!(write_buffer.chain.is_empty());
         }
     }
 
     #[test]
     fn large_payloads_are_referenced_and_small_ones_copied() {
         for (len, is_shared) in [(PAYLOAD_BY_REFERENCE_MIN - 1, false), (PAYLOAD_BY_REFERENCE_MIN, true)] {
-            let (mut outbox, _) = chunked();
+            let (mut write_buffer, _) = chunked();
             let data = payload(len);
             // A payload is placed after the chunk header even if it comes first.
-            outbox.put_bytes(&data);
-            outbox.put_slice(b"tail");
-            let chain = outbox.flush();
+            write_buffer.put_bytes(&data);
+            write_buffer.put_slice(b"tail");
+            let chain = write_buffer.flush();
             assert_eq!(chain.slices().any(|slice| slice.as_ptr() == data.as_ptr()), is_shared, "{len}");
             let header = format!("{:08x}\r\n", len + 4);
             assert_eq!(chain.to_vec(), [header.as_bytes(), &data, b"tail\r\n"].concat());
@@ -214,23 +214,23 @@ mod tests {
 
     #[test]
     fn bytes_are_split_at_block_ends() {
-        let (mut outbox, pool) = chunked();
+        let (mut write_buffer, pool) = chunked();
         let data: Vec<u8> = (0..200_000_u32).map(|i| i as u8).collect();
-        outbox.put_slice(&data);
-        let chain = outbox.flush();
+        write_buffer.put_slice(&data);
+        let chain = write_buffer.flush();
         assert_eq!(chain.to_vec()[CHUNK_HEADER_BYTES..][..data.len()], data);
         assert_eq!(pool.stats().out, [1, 3, 0], "a small block first, then larger ones, each filled");
     }
 
     #[test]
     fn a_busy_stream_starts_with_a_large_block_and_an_idle_one_with_a_small_one() {
-        let (mut outbox, pool) = chunked();
+        let (mut write_buffer, pool) = chunked();
         for (size, next) in [(BUSY_FLUSH_BYTES, [0, 1, 0]), (10, [1, 0, 0])] {
-            outbox.put_slice(&payload(size));
-            drop(outbox.flush());
-            outbox.put_slice(b"x");
+            write_buffer.put_slice(&payload(size));
+            drop(write_buffer.flush());
+            write_buffer.put_slice(b"x");
             assert_eq!(pool.stats().out, next, "after a flush of {size} bytes");
-            drop(outbox.flush());
+            drop(write_buffer.flush());
         }
         assert_eq!(pool.stats().out_bytes(), 0);
         const { assert!(BUSY_FLUSH_BYTES < BLOCK_BYTES[0]) };
@@ -238,55 +238,58 @@ mod tests {
 
     #[test]
     fn a_stream_of_single_messages_keeps_its_block_until_it_is_idle() {
-        let (mut outbox, pool) = chunked();
+        let (mut write_buffer, pool) = chunked();
         for _ in 0..3 {
-            outbox.put_slice(b"x");
-            outbox.close();
-            assert_eq!(outbox.chain.to_vec(), b"00000001\r\nx\r\n");
-            outbox.clear();
+            write_buffer.put_slice(b"x");
+            write_buffer.close();
+            assert_eq!(write_buffer.chain.to_vec(), b"00000001\r\nx\r\n");
+            write_buffer.clear();
             assert_eq!(pool.stats().out, [1, 0, 0]);
         }
-        outbox.free_unused();
+        write_buffer.free_unused();
         assert_eq!(pool.stats().out_bytes(), 0);
         // A busy stream continues with a large block.
-        outbox.put_slice(&payload(BUSY_FLUSH_BYTES));
-        outbox.close();
-        outbox.clear();
+        write_buffer.put_slice(&payload(BUSY_FLUSH_BYTES));
+        write_buffer.close();
+        write_buffer.clear();
         assert_eq!(pool.stats().out_bytes(), 0);
-        outbox.put_slice(b"y");
-        outbox.free_unused();
-        assert_eq!(outbox.flush().to_vec(), b"00000001\r\ny\r\n");
+        write_buffer.put_slice(b"y");
+        write_buffer.free_unused();
+        assert_eq!(write_buffer.flush().to_vec(), b"00000001\r\ny\r\n");
     }
 
     #[test]
     fn an_unframed_body_contains_only_frames() {
-        let mut outbox = Outbox::new(Pool::new(), BodyFraming::UntilClose);
-        outbox.put_slice(b"frame");
-        outbox.put_bytes(&payload(PAYLOAD_BY_REFERENCE_MIN));
-        assert_eq!(outbox.chain.len(), 5 + PAYLOAD_BY_REFERENCE_MIN);
-        outbox.end_body();
-        assert_eq!(outbox.flush().to_vec(), [b"frame", &payload(PAYLOAD_BY_REFERENCE_MIN)[..]].concat());
-        outbox.end_body();
-        assert!(outbox.chain.is_empty());
+        let mut write_buffer = WriteBuffer::new(Pool::new(), BodyFraming::UntilClose);
+        write_buffer.put_slice(b"frame");
+        write_buffer.put_bytes(&payload(PAYLOAD_BY_REFERENCE_MIN));
+        assert_eq!(write_buffer.chain.len(), 5 + PAYLOAD_BY_REFERENCE_MIN);
+        write_buffer.end_body();
+        assert_eq!(
+            write_buffer.flush().to_vec(),
+            [b"frame", &payload(PAYLOAD_BY_REFERENCE_MIN)[..]].concat()
+        );
+        write_buffer.end_body();
+        assert!(write_buffer.chain.is_empty());
     }
 
     #[test]
     fn the_last_chunk_comes_alone_or_after_pending_frames() {
-        let (mut outbox, _) = chunked();
-        outbox.put_slice(b"x");
-        outbox.end_body();
-        assert_eq!(outbox.flush().to_vec(), b"00000001\r\nx\r\n0\r\n\r\n");
-        let (mut outbox, _) = chunked();
-        outbox.end_body();
-        assert_eq!(outbox.flush().to_vec(), b"0\r\n\r\n");
+        let (mut write_buffer, _) = chunked();
+        write_buffer.put_slice(b"x");
+        write_buffer.end_body();
+        assert_eq!(write_buffer.flush().to_vec(), b"00000001\r\nx\r\n0\r\n\r\n");
+        let (mut write_buffer, _) = chunked();
+        write_buffer.end_body();
+        assert_eq!(write_buffer.flush().to_vec(), b"0\r\n\r\n");
     }
 
     #[test]
     fn an_empty_flush_writes_no_chunk() {
-        let (mut outbox, pool) = chunked();
-        outbox.put_slice(b"");
-        outbox.put_bytes(&Bytes::new());
-        assert!(outbox.chain.is_empty() && outbox.flush().is_empty());
+        let (mut write_buffer, pool) = chunked();
+        write_buffer.put_slice(b"");
+        write_buffer.put_bytes(&Bytes::new());
+        assert!(write_buffer.chain.is_empty() && write_buffer.flush().is_empty());
         assert_eq!(pool.stats().out_bytes(), 0);
     }
 }

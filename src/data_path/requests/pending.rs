@@ -14,7 +14,7 @@ use crate::sync::Mutex;
 
 /// Limit on the pending requests of one kind to one member, and on that member's requests that await our
 /// response: the capacity of one of its queues.
-pub(super) const REQUESTS_MAX: usize = 4096;
+pub(in crate::data_path) const REQUESTS_MAX: usize = 4096;
 
 #[derive(Debug, Default)]
 pub(crate) struct Pending(Mutex<Waiting>);

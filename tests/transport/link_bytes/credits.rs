@@ -1,4 +1,4 @@
-//! The credits of 0.7.0 (576d24ff). A socket plays the peer, with literal bytes.
+//! The credits of the urgent link.
 
 use std::io::Write;
 use std::net::TcpStream;
@@ -6,7 +6,7 @@ use std::net::TcpStream;
 use raftring::Priority;
 use raftring_testkit::PATIENCE;
 
-use super::engine_links::{HEARTBEAT, LINKS, Node, cores, dial, read_frame};
+use super::hello::{HEARTBEAT, LINKS, Node, cores, dial, read_frame};
 use crate::common::dead_endpoint::DeadEndpoint;
 
 /// The features are groups, an engine and credits.

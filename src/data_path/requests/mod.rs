@@ -1,14 +1,16 @@
 //! Requests from a member, and responses to ours. See [the link protocol](crate::manual::link).
 
+pub(super) mod pending;
+
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
-use super::peer::PeerShared;
-use super::pending::REQUESTS_MAX;
-use super::send::SendCall;
-use super::transport::TransportShared;
+use crate::data_path::requests::pending::REQUESTS_MAX;
+use crate::data_path::send::SendCall;
+use crate::data_path::shared::peer::PeerShared;
+use crate::data_path::shared::transport::TransportShared;
 use crate::proto::codec::{FrameLimits, StreamKind};
 use crate::proto::frame::{Frame, Part, Rpc};
 use crate::requests::{RequestError, Responder};

@@ -9,19 +9,19 @@ const TIMED_AFTER_TICK: u32 = 4;
 const PERIOD: u32 = 13;
 
 #[derive(Debug, Default)]
-pub(super) struct Sampler {
+pub(in crate::data_path) struct Sampler {
     timed: u32,
     /// So many batches come before the next that is timed.
     skipped: u32,
 }
 
 impl Sampler {
-    pub(super) const fn is_due(&self) -> bool {
+    pub(in crate::data_path) const fn is_due(&self) -> bool {
         self.skipped == 0
     }
 
     /// A batch has ended.
-    pub(super) const fn advance(&mut self) {
+    pub(in crate::data_path) const fn advance(&mut self) {
         if self.skipped > 0 {
             self.skipped -= 1;
         } else if self.timed < TIMED_AFTER_TICK {
@@ -31,7 +31,7 @@ impl Sampler {
         }
     }
 
-    pub(super) fn tick(&mut self) {
+    pub(in crate::data_path) fn tick(&mut self) {
         *self = Self::default();
     }
 }
