@@ -31,7 +31,7 @@ short_steps() {
 # These three steps are `--long`, and the jobs of the workflow.
 step_checks() {
     need protoc protobuf-compiler
-    run scripts dependencies lints features rustdoc signatures
+    run scripts dependencies lints features rustdoc api users
 }
 
 step_simulators() {

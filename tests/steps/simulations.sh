@@ -65,9 +65,11 @@ step_models() {
         --config profile.release.package.generator.opt-level=2 models::
 }
 
-# The models have passed in that commit, so CI runs them only if their code differs from it.
+# The models have passed in this commit, so CI runs them only if their code differs from it.
+models_passed_in=b040cb6f
+
 step_changed_models() {
-    [ "$all" = 1 ] || git diff --quiet "$signatures_release" -- src/sync src/buf src/primitives.rs src/models.rs || step_models
+    [ "$all" = 1 ] || git diff --quiet "$models_passed_in" -- src/sync src/buf src/primitives.rs src/models.rs || step_models
 }
 
 step_exhaustive() {

@@ -1,5 +1,4 @@
 #!/usr/bin/env bash
-# Takes the place of rustdoc, and writes all items as JSON.
+# Takes the place of rustdoc, and writes the public items as JSON.
 # Only rustdoc gets RUSTC_BOOTSTRAP. If cargo had it, most dependencies would be built again.
-RUSTC_BOOTSTRAP=1 exec rustdoc "$@" -Z unstable-options --output-format json \
-    --document-private-items --document-hidden-items --cap-lints allow
+RUSTC_BOOTSTRAP=1 exec rustdoc "$@" -Z unstable-options --output-format json --cap-lints allow
