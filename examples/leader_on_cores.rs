@@ -1,6 +1,6 @@
 //! A leader that uses several cores: each core sends every proposal to its own share of the followers.
 //!
-//! One task that sends to all followers gains no rate from further cores, because it encodes every message itself.
+//! One task that sends to all followers gains no rate from further cores, because it fills every follower's buffer itself.
 //!
 //! ```sh
 //! cargo run --release --example leader_on_cores
@@ -51,14 +51,13 @@ fn start(id: u64, cores: &Cores, arrived: &mpsc::Sender<u64>) -> Result<(Transpo
     Ok((transport, url))
 }
 
-fn append(to: u64, entry: &Entry) -> Message {
+fn append(entry: Entry) -> Message {
     Message {
         r#type: Some(MessageType::MsgApp as i32),
-        to: Some(to),
         from: Some(LEADER),
         term: entry.term,
         index: Some(entry.index() - 1),
-        entries: vec![entry.clone()],
+        entries: vec![entry],
         ..Message::default()
     }
 }
@@ -91,8 +90,7 @@ fn main() -> Result<(), Box<dyn Error>> {
             let mut batch = Vec::new();
             // All entries that wait go in one call, so each follower gets them in one write.
             while entries.recv_many(&mut batch, 16).await > 0 {
-                leader.send(batch.iter().flat_map(|entry| followers.iter().map(|to| append(*to, entry))));
-                batch.clear();
+                leader.broadcast(&followers, &Vec::from_iter(batch.drain(..).map(append)));
             }
         })?;
         queues.push(queue);

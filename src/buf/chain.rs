@@ -36,6 +36,15 @@ enum Segment {
     Payload(Bytes),
 }
 
+/// A part of a [`Chain`] that other chains can refer to.
+#[derive(Debug)]
+pub(crate) enum Piece {
+    /// Encoded bytes, which keep a block of this size from its pool.
+    Encoded { bytes: Bytes, block_bytes: usize },
+    /// A payload of the application.
+    Payload(Bytes),
+}
+
 /// Reserved bytes in a [`Chain`], which [`Chain::patch`] fills in later.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) struct Mark {
@@ -202,6 +211,21 @@ impl Chain {
     /// True if the block being filled has the size that `busy` selects for a first block.
     pub fn begins_with(&self, busy: bool) -> bool {
         self.filling.len() == if busy { NEXT_BLOCK_BYTES } else { FIRST_BLOCK_BYTES }
+    }
+
+    /// Seals the blocks, and returns all bytes in their order.
+    pub(crate) fn into_pieces(mut self) -> SmallVec<Piece, 1> {
+        self.close_tail();
+        let blocks = self.blocks.into_iter().chain([self.filling]);
+        let sealed: SmallVec<Bytes, INLINE_BLOCKS> = blocks.map(Block::seal).collect();
+        let piece = |segment| match segment {
+            Segment::Inline { block, start, end } => {
+                let block: &Bytes = &sealed[block];
+                Piece::Encoded { bytes: block.slice(start..end), block_bytes: block.len() }
+            }
+            Segment::Payload(payload) => Piece::Payload(payload),
+        };
+        self.segments.into_iter().map(piece).collect()
     }
 
     /// All bytes in one vector, for tests and other cold paths.

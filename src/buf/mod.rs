@@ -15,7 +15,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 pub(crate) use budget::Budget;
 pub(crate) use budget::{NoRoom, POSTED, STREAMED, Share};
 pub use chain::Chain;
-pub(crate) use chain::Mark;
+pub(crate) use chain::{Mark, Piece};
 pub use pool::{BLOCK_BYTES, Block, Pool, PoolStats};
 
 /// Drops a value whose payloads belong to the application, and catches a panic in their destructors so that

@@ -12,7 +12,10 @@ pub mod private_files {
 }
 
 #[cfg(feature = "raft-rs-any-codec")]
-pub use crate::raft_rs::ticker::Ticker;
+pub use crate::raft_rs::{
+    shared::{SharedAppends, take_shared},
+    ticker::Ticker,
+};
 
 #[cfg(all(feature = "io", feature = "test-support"))]
 pub use self::counters::Counters;

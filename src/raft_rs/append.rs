@@ -1,8 +1,8 @@
 //! Appends proposals at a leader, so that all proposals since the last `Ready` share one message to each follower.
 //!
-//! For each proposal and follower raft-rs reads its log and builds a message, which costs more than sending it. Here
-//! only the first proposal does that. Later ones extend the appends that still wait in the node, so nothing is held
-//! back, and any loop can take the next `Ready`.
+//! For each proposal and follower raft-rs reads its log and builds a message, which costs more than sending it. Here later
+//! proposals extend the appends that still wait in the node, so nothing is held back, and any loop can take the next `Ready`.
+//! Followers that are in step get [deferred appends](super::shared), which copy no entries. All others are left to raft-rs.
 
 use std::mem;
 
@@ -10,7 +10,8 @@ use ::raft::eraftpb::{Entry, EntryType, Message, MessageType};
 use ::raft::util::entry_approximate_size;
 use ::raft::{Error, Progress, ProgressState, Raft, StateRole, Storage};
 
-use super::codec::{entry_type, message_type};
+use super::codec::entry_type;
+use super::shared::{defer, is_append, last_index, may_defer};
 
 /// Only the last so many waiting messages per follower are searched, so that a proposal takes constant time.
 const SEARCHED_PER_FOLLOWER: usize = 8;
@@ -20,21 +21,50 @@ const SHARED_BYTES_MAX: u64 = 16 << 20;
 
 /// Steps `raft` with a MsgPropose, with the same result as `Raft::step`, but fewer messages.
 pub(super) fn append<T: Storage>(raft: &mut Raft<T>, mut proposal: Message) -> ::raft::Result<()> {
-    if !may_extend(raft, &proposal.entries) {
+    if !is_appended_as_it_is(raft, &proposal) {
         return raft.step(proposal);
     }
+    let bytes: usize = proposal.entries.iter().map(entry_approximate_size).sum();
+    let bytes_max = raft.max_msg_size.min(SHARED_BYTES_MAX);
+    let is_one_message = proposal.entries.len() == 1 || bytes as u64 <= bytes_max;
+    let fits_with_unsaved = (raft.raft_log.unstable.entries_size + bytes) as u64 <= bytes_max;
+    let log_term = raft.raft_log.last_term();
     if !raft.append_entry(proposal.mut_entries()) {
         return Err(Error::ProposalDropped);
     }
+    if fits_with_unsaved && extend_waiting(raft, &proposal.entries) {
+        return Ok(());
+    }
+    if is_one_message {
+        begin_deferred(raft, proposal.entries[0].index - 1, log_term);
+    }
+    let last = raft.raft_log.last_index();
+    let lacks = |(id, it): &(&u64, &Progress)| **id != raft.id && it.next_idx <= last && !it.is_paused();
+    let others: Vec<u64> = raft.prs().iter().filter(lacks).map(|(id, _)| *id).collect();
+    others.into_iter().for_each(|id| raft.send_append(id));
+    Ok(())
+}
+
+/// True if raft-rs would only append the entries of this proposal, and send them.
+fn is_appended_as_it_is<T: Storage>(raft: &Raft<T>, proposal: &Message) -> bool {
+    raft.state == StateRole::Leader
+        && raft.lead_transferee.is_none()
+        && raft.prs().get(raft.id).is_some()
+        && proposal.term == 0
+        && !proposal.entries.is_empty()
+        && proposal.entries.iter().all(|entry| entry_type(entry) == EntryType::EntryNormal as i32)
+}
+
+/// Adds `entries` to the appends that wait in the node. Returns true if every follower has one that takes them.
+fn extend_waiting<T: Storage>(raft: &mut Raft<T>, entries: &[Entry]) -> bool {
     let followers = raft.prs().iter().len() - 1;
-    // A message with only unsaved entries is within `max_size_per_msg`, as `may_extend` has checked.
+    // A message with only unsaved entries is within `max_size_per_msg`, as the caller has checked.
     let saved = raft.raft_log.unstable.offset - 1;
     let (mut waiting, mut extended) = (mem::take(&mut raft.msgs), 0);
     for message in waiting.iter_mut().rev().take(followers * SEARCHED_PER_FOLLOWER) {
-        let is_append = message_type(message) == MessageType::MsgAppend as i32;
-        if is_append && message.term == raft.term && message.index >= saved {
+        if is_append(message) && message.term == raft.term && message.index >= saved {
             let progress = raft.mut_prs().get_mut(message.to);
-            if progress.is_some_and(|progress| extend(message, progress, &proposal.entries)) {
+            if progress.is_some_and(|progress| extend(message, progress, entries)) {
                 message.commit = raft.raft_log.committed;
                 extended += 1;
             }
@@ -44,42 +74,49 @@ pub(super) fn append<T: Storage>(raft: &mut Raft<T>, mut proposal: Message) -> :
         }
     }
     raft.msgs = waiting;
-    if extended < followers {
-        let last = raft.raft_log.last_index();
-        let lacks = |(id, it): &(&u64, &Progress)| **id != raft.id && it.next_idx <= last && !it.is_paused();
-        let others: Vec<u64> = raft.prs().iter().filter(lacks).map(|(id, _)| *id).collect();
-        others.into_iter().for_each(|id| raft.send_append(id));
-    }
-    Ok(())
-}
-
-/// True if raft-rs would append these entries as they are, and they fit into one message with all unsaved entries.
-fn may_extend<T: Storage>(raft: &Raft<T>, entries: &[Entry]) -> bool {
-    let accepts = raft.state == StateRole::Leader
-        && raft.lead_transferee.is_none()
-        && raft.prs().get(raft.id).is_some();
-    let bytes =
-        || raft.raft_log.unstable.entries_size + entries.iter().map(entry_approximate_size).sum::<usize>();
-    accepts
-        && !raft.msgs.is_empty()
-        && !entries.is_empty()
-        && entries.iter().all(|entry| entry_type(entry) == EntryType::EntryNormal as i32)
-        && bytes() as u64 <= raft.max_msg_size.min(SHARED_BYTES_MAX)
+    extended == followers
 }
 
 /// Adds `entries` to a waiting append, if they are the next ones that its follower gets.
 fn extend(append: &mut Message, progress: &mut Progress, entries: &[Entry]) -> bool {
     let (first, last) = (entries[0].index, entries[entries.len() - 1].index);
-    let is_next = progress.next_idx == first && append.index + append.entries.len() as u64 + 1 == first;
+    let is_next = progress.next_idx == first && last_index(append) + 1 == first;
     if !is_next || progress.state != ProgressState::Replicate {
         return false;
     }
     // An append counts against `max_inflight_msgs` once, when it gets its first entry.
-    match (append.entries.is_empty(), progress.is_paused()) {
+    match (append.index + 1 == first, progress.is_paused()) {
         (true, true) => return false,
         (true, false) => progress.update_state(last),
         (false, _) => progress.optimistic_update(last),
     }
-    entries.iter().for_each(|entry| append.mut_entries().push(entry.clone()));
+    if append.entries.is_empty() && may_defer(progress) {
+        defer(append, last);
+    } else {
+        entries.iter().for_each(|entry| append.mut_entries().push(entry.clone()));
+    }
     true
+}
+
+/// Gives each follower that was sent all entries up to `index` a deferred append with the rest of the log.
+fn begin_deferred<T: Storage>(raft: &mut Raft<T>, index: u64, log_term: u64) {
+    let last = raft.raft_log.last_index();
+    let mut append = Message {
+        from: raft.id,
+        term: raft.term,
+        log_term,
+        index,
+        commit: raft.raft_log.committed,
+        ..Message::default()
+    };
+    append.set_msg_type(MessageType::MsgAppend);
+    defer(&mut append, last);
+    let mut waiting = mem::take(&mut raft.msgs);
+    for (&to, progress) in raft.mut_prs().iter_mut() {
+        if may_defer(progress) && progress.next_idx == index + 1 && !progress.is_paused() {
+            progress.update_state(last);
+            waiting.push(Message { to, ..append.clone() });
+        }
+    }
+    raft.msgs = waiting;
 }

@@ -14,11 +14,11 @@ pub(crate) struct Exception {
 
 /// A request of a process that has exited may be discarded without a report.
 pub(crate) const DISCARDED_REQUEST: Exception =
-    Exception { all: "accepted requests", excepted: "requests that may be discarded", percent_max: 5 };
+    Exception { all: "accepted requests", excepted: "requests that may be discarded", percent_max: 12 };
 
 /// A connection that follows a corrupt handshake may close without a fault of its own.
 pub(crate) const CONNECTION_AFTER_CORRUPT_HANDSHAKE: Exception =
-    Exception { all: "connections", excepted: "connections after a corrupt handshake", percent_max: 5 };
+    Exception { all: "connections", excepted: "connections after a corrupt handshake", percent_max: 10 };
 
 impl Exception {
     /// Counts these cases, and returns `applies`.

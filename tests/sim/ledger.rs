@@ -10,6 +10,7 @@ use raftring::{DropReason, Event, MemberId, Priority, RejectReason, StreamKind};
 use crate::chance::{count, tally};
 use crate::exceptions::DISCARDED_REQUEST;
 use crate::load::{Log, PRIORITIES, Topic, is_same, make, number_of};
+use crate::node::IDS;
 use crate::wire::{End, network};
 
 /// The sender and the receiver.
@@ -45,6 +46,8 @@ pub(crate) struct Ledger {
     /// For each engine with inputs, the process of a peer's last message, and whether `Restarted` has followed that message.
     heard: HashMap<Pair, (usize, bool)>,
     logs: HashMap<(Pair, Topic), Log>,
+    /// A message that goes to several peers names one number. This has the number of its copy for each further pair.
+    copies: HashMap<(Pair, usize), usize>,
     /// The events of the current turn that concern a stream's connections.
     pub(crate) stream_events: Vec<((MemberId, StreamKind), Event)>,
     /// A core has caught a panic, which may be a failed check.
@@ -102,12 +105,25 @@ impl Ledger {
         count: usize,
         bytes: usize,
     ) -> (usize, Vec<Message>) {
-        let run = self.runs.len();
         let numbers = self.messages.len()..self.messages.len() + count;
         let log = self.logs.entry((pair, topic)).or_default();
         let irregular = network(|network| network.plan.irregular);
-        let messages =
-            Vec::from_iter(numbers.clone().map(|number| make(number, pair, topic, bytes, log, irregular)));
+        let messages = Vec::from_iter(numbers.map(|number| make(number, pair, topic, bytes, log, irregular)));
+        self.add_run(pair, topic, messages)
+    }
+
+    /// Like [`Ledger::begin_run`], with the messages of a run to another peer.
+    pub(crate) fn copy_run(&mut self, original: usize, to: usize) -> (usize, Vec<Message>) {
+        let Run { pair: [from, _], topic, ref numbers, .. } = self.runs[original];
+        self.copies.extend(numbers.clone().map(|number| ([from, to], number)).zip(self.messages.len()..));
+        let copy = |sent: &Sent| Message { to: Some(IDS[to].0), ..sent.message.clone() };
+        let messages = self.messages[numbers.clone()].iter().map(copy).collect();
+        self.add_run([from, to], topic, messages)
+    }
+
+    fn add_run(&mut self, pair: Pair, topic: Topic, messages: Vec<Message>) -> (usize, Vec<Message>) {
+        let run = self.runs.len();
+        let numbers = self.messages.len()..self.messages.len() + messages.len();
         self.messages.extend(messages.iter().map(|message| Sent {
             message: message.clone(),
             run,
@@ -175,7 +191,8 @@ impl Ledger {
 
     /// A message arrives whole, once, and where it was sent to. The handler of a request does not learn its topic.
     pub(crate) fn deliver(&mut self, pair: Pair, topic: Option<Topic>, message: &Message) {
-        let number = number_of(message);
+        let named = number_of(message);
+        let number = self.copies.get(&(pair, named)).copied().unwrap_or(named);
         let is_it = |sent: &&mut Sent| {
             let run = &self.runs[sent.run];
             run.pair == pair
@@ -195,6 +212,11 @@ impl Ledger {
     /// The numbers of the delivered messages of one topic.
     pub(crate) fn delivered(&self, topic: Topic) -> Vec<usize> {
         self.deliveries.iter().copied().filter(|number| self.run_of(*number).topic == topic).collect()
+    }
+
+    /// The same for one receiver.
+    pub(crate) fn delivered_to(&self, to: usize, topic: Topic) -> Vec<usize> {
+        self.delivered(topic).into_iter().filter(|number| self.run_of(*number).pair[1] == to).collect()
     }
 
     pub(crate) fn dropped(&self, concerns: impl Fn(Pair, DropReason) -> bool) -> usize {

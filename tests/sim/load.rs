@@ -105,6 +105,8 @@ pub(crate) fn make(
             message.index = Some(log.last);
             message.entries = (log.last + 1..=log.last + count).map(entry).collect();
             log.last += count;
+            // raft-rs's appends carry the contexts of their entries, and so are encoded as protobuf.
+            message.context = chance(irregular / 4.0).then(|| FILLER.slice(..number % 40 + 1));
         }
         MessageType::MsgProp => message.entries = vec![Entry { data: Some(payload(0)), ..Entry::default() }],
         // Heartbeats without a context can be merged.

@@ -14,6 +14,7 @@
 //! | `exceptions` | the cases that the checks leave out, and the bounds on their share |
 //! | `world` | the members, and the order of their turns |
 //! | `run` | a random run, and the checks of its recovery |
+//! | `broadcasts` | random runs that compare `broadcast` with `send` |
 //! | `slow` | random runs with long round trips and starved cores |
 //! | `twins/` | random runs in which several processes have one ID |
 //! | `scenarios/` | short runs with exact results, which notice each rule that is switched off |
@@ -21,6 +22,7 @@
 //! `RAFTRING_SIM_SEEDS` is a number of seeds, or a range such as `17..20`. `RAFTRING_SIM_PRINT=1` prints the steps.
 
 mod application;
+mod broadcasts;
 mod chance;
 mod engine;
 mod exceptions;
@@ -39,13 +41,14 @@ mod watch;
 mod wire;
 mod world;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Mutex;
 use std::thread;
 
 use self::chance::Tally;
 use self::plan::Plan;
+use self::world::Call;
 
 /// What must have happened in the seeds of the long test.
 const COVERED: &str = "reset, closed by a middlebox, half open, paused, flipped bit, short reads and writes, restarts, bursts, \
@@ -146,6 +149,21 @@ fn one_process_speaks_for_a_member() {
 #[ignore = "long"]
 fn one_process_speaks_for_a_member_in_every_kind_of_schedule() {
     assert_covers(&run_seeds(seeds(40), twins::run), twins::COVERED);
+}
+
+#[test]
+fn broadcast_has_the_result_of_send() {
+    let mut reasons = BTreeSet::new();
+    for seed in seeds(10) {
+        let run = |call| thread::spawn(move || broadcasts::run(seed, call)).join();
+        let [sent, broadcast] = [Call::Send, Call::Broadcast]
+            .map(|call| run(call).unwrap_or_else(|_| panic!("seed {seed} fails")));
+        assert_eq!(sent, broadcast, "seed {seed}");
+        reasons.extend(sent.dropped.into_keys().map(|(_, reason)| reason));
+    }
+    for reason in ["injected", "lane_messages", "no_stream", "stream_lost"] {
+        assert!(reasons.contains(reason), "no run has dropped a message for {reason}");
+    }
 }
 
 #[test]

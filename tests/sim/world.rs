@@ -1,6 +1,7 @@
 //! The members on one network and one clock, and what their applications can do.
 
 use std::cell::RefCell;
+use std::iter;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -29,6 +30,14 @@ pub(crate) struct World {
     pub(crate) nodes: Vec<Node>,
     /// The body of each request, and its response.
     pub(crate) requests: RefCell<Vec<(Bytes, Response)>>,
+}
+
+/// How equal messages are passed to the transport.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Call {
+    /// With a copy for each peer.
+    Send,
+    Broadcast,
 }
 
 enum Step<'a> {
@@ -177,23 +186,64 @@ impl World {
         if matches!(topic, Topic::Bytes(_) | Topic::Request(_)) && count * to.len() > 1 {
             return to.repeat(count).iter().map(|to| self.send(from, &[*to], topic, 1, bytes)).sum();
         }
+        if matches!(topic, Topic::Raft(_)) && chance(self.plan.irregular) {
+            return self.send_same(from, &to, topic, count, bytes, Call::Broadcast);
+        }
+        let runs = to.iter().map(|&to| ledger(|ledger| ledger.begin_run([from, to], topic, count, bytes)));
+        let (runs, messages): (Vec<_>, Vec<_>) = runs.unzip();
+        let mut batch = Vec::from_iter(messages.into_iter().flat_map(|run| run.into_iter().enumerate()));
+        if chance(self.plan.irregular) {
+            batch.sort_by_key(|(position, _)| *position);
+        }
+        let batch = batch.into_iter().map(|(_, message)| message).collect();
+        self.count_accepted(from, &to, &runs, topic, || self.call(&self.nodes[from], to[0], topic, batch))
+    }
+
+    /// Like [`World::send`], but all peers get the same Raft messages.
+    pub(crate) fn send_same(
+        &self,
+        from: usize,
+        to: &[usize],
+        topic: Topic,
+        count: usize,
+        bytes: usize,
+        call: Call,
+    ) -> usize {
+        let (first, messages) = ledger(|ledger| ledger.begin_run([from, to[0]], topic, count, bytes));
+        let copies = to[1..].iter().map(|&to| ledger(|ledger| ledger.copy_run(first, to)));
+        let (runs, all): (Vec<_>, Vec<_>) = iter::once((first, messages.clone())).chain(copies).unzip();
+        let transport = self.nodes[from].transport();
+        self.count_accepted(from, to, &runs, topic, || {
+            let sent = match call {
+                // `send` would end a run after 64 messages. Its earlier write can change how much a blocked link holds.
+                Call::Send => transport.send_slice(&all.concat()),
+                Call::Broadcast => {
+                    transport.broadcast(&Vec::from_iter(to.iter().map(|to| IDS[*to])), &messages)
+                }
+            };
+            assert_eq!(sent.accepted + sent.dropped, to.len() * count);
+            crate::chance::count("equal messages that were accepted", sent.accepted);
+        })
+    }
+
+    /// Tells the ledger how many messages of each run the streams accept during `call`. Returns their sum.
+    fn count_accepted(
+        &self,
+        from: usize,
+        to: &[usize],
+        runs: &[usize],
+        topic: Topic,
+        call: impl FnOnce(),
+    ) -> usize {
         let taken = |to, kind| {
             let stats = self.stats(from, to, kind);
             stats.writer.messages as usize + stats.queued_messages
         };
-        let mut batch = Vec::new();
-        let mut runs = Vec::new();
-        for &to in &to {
-            let (run, messages) = ledger(|ledger| ledger.begin_run([from, to], topic, count, bytes));
-            batch.extend(messages.into_iter().enumerate());
-            runs.extend(StreamKind::ALL.map(|kind| (run, to, kind, taken(to, kind))));
-        }
-        if chance(self.plan.irregular) {
-            batch.sort_by_key(|(position, _)| *position);
-        }
-        self.call(&self.nodes[from], to[0], topic, batch.into_iter().map(|(_, message)| message).collect());
+        let streams = runs.iter().zip(to).flat_map(|(&run, &to)| StreamKind::ALL.map(|kind| (run, to, kind)));
+        let before = Vec::from_iter(streams.map(|(run, to, kind)| (run, to, kind, taken(to, kind))));
+        call();
         let mut total = 0;
-        for (run, to, kind, before) in runs {
+        for (run, to, kind, before) in before {
             let accepted = taken(to, kind) - before;
             if accepted > 0 {
                 let end = self.written(from, to, kind);

@@ -1,9 +1,9 @@
 # Steps that run tests.
 
 # Tests of transports that also pass over TLS. The others speak plain HTTP to a member themselves.
-over_tls=(loopback:: probing:: round_trips:: backpressure:: senders:: requests:: etcd::)
+over_tls=(loopback:: broadcast:: probing:: round_trips:: backpressure:: senders:: requests:: etcd::)
 # Half a minute in all.
-brief=(loopback:: handover:: senders:: faults:: pipeline:: remotes:: routes:: get:: link_bytes::)
+brief=(loopback:: broadcast:: handover:: senders:: faults:: pipeline:: remotes:: routes:: get:: link_bytes::)
 
 # The step `member_simulator` runs these properties of raftring-member, because they need an optimised build.
 computing=(planner:: history::tests::)
@@ -209,8 +209,8 @@ step_variants() {
         variant "epoll and TLS" "$epoll" "$tls" -- --include-ignored "${over_tls[@]}" tls::
     else
         variant "epoll" "$epoll" -- --include-ignored "${brief[@]}"
-        variant "epoll and TLS" "$epoll" "$tls" -- loopback::
-        variant "TLS" "$tls" -- --include-ignored loopback:: probing:: etcd::probing:: etcd::snapshot::
+        variant "epoll and TLS" "$epoll" "$tls" -- loopback:: broadcast::
+        variant "TLS" "$tls" -- --include-ignored loopback:: broadcast:: probing:: etcd::probing:: etcd::snapshot::
     fi
 }
 

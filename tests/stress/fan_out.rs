@@ -71,7 +71,7 @@ impl Raft for Application {
 }
 
 fn append(to: u64, term: u64, index: u64) -> Message {
-    let data = Some(format!("{to} {term} {index}").into());
+    let data = Some(format!("{term} {index}").into());
     Message {
         r#type: Some(MessageType::MsgApp as i32),
         to: Some(to),
@@ -102,12 +102,15 @@ fn url(member: &Transport) -> String {
 fn send_round(leader: &Transport, term: u64, first: u64, proposals: u64) {
     for call in 0..CALLS_PER_ROUND {
         let indexes = first + call * proposals..first + (call + 1) * proposals;
-        let batch = indexes.flat_map(|index| (1..=FOLLOWERS as u64).map(move |to| append(to, term, index)));
-        if call.is_multiple_of(2) {
-            leader.send(batch);
-        } else {
-            leader.send_slice(&Vec::from_iter(batch));
-        }
+        let copies = |index| (1..=FOLLOWERS as u64).map(move |to| append(to, term, index));
+        match call % 4 {
+            0 => leader.send(indexes.flat_map(copies)),
+            2 => leader.send_slice(&Vec::from_iter(indexes.flat_map(copies))),
+            _ => {
+                let appends = Vec::from_iter(indexes.map(|index| append(0, term, index)));
+                leader.broadcast(&Vec::from_iter(1..=FOLLOWERS as u64), &appends)
+            }
+        };
     }
 }
 

@@ -10,6 +10,7 @@ mod application_tasks;
 mod async_code;
 mod backlog;
 mod backpressure;
+mod broadcast;
 mod bulk;
 mod contract;
 mod defaults;

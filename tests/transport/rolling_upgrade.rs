@@ -75,6 +75,8 @@ impl Checker {
             let sent: Vec<_> = (2..200).map(|index| self.message(kind, index)).collect();
             assert_eq!(self.transport.send(sent.clone()).dropped, 0);
             assert_echoed(&sent, &self.messages);
+            assert_eq!(self.transport.broadcast(&[self.peer], &sent).dropped, 0);
+            assert_echoed(&sent, &self.messages);
             assert_eq!(
                 self.transport.send_groups(sent.iter().map(|one| (&self.group, one.clone()))).dropped,
                 0

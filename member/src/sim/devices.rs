@@ -8,6 +8,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 use raft::RawNode;
 use raft::eraftpb::{Message, MessageType};
+use raftring::internals::take_shared;
 
 use super::SimDir;
 use crate::Failure;
@@ -110,9 +111,15 @@ impl Devices {
 }
 
 impl Network for Io {
-    fn send(&mut self, _: &mut RawNode<Log>, messages: Vec<Message>) {
+    fn send(&mut self, raft: &mut RawNode<Log>, mut messages: Vec<Message>) {
+        let mut copies = Vec::new();
+        for shared in take_shared(raft, &mut messages) {
+            for &to in &shared.to {
+                copies.extend(shared.appends.iter().map(|append| Message { to, ..append.clone() }));
+            }
+        }
         let mut devices = self.0.borrow_mut();
-        for message in messages {
+        for message in copies.into_iter().chain(messages) {
             let is_snapshot = message.get_msg_type() == MessageType::MsgSnapshot;
             let name = is_snapshot.then(|| snapshot_file::name(message.get_snapshot().get_metadata().index));
             let file = name.and_then(|name| devices.dir.read(&name));

@@ -47,7 +47,7 @@ pub(super) fn check_form(frame: FrameRef<'_>, local: MemberId) -> Result<(), Dro
 }
 
 #[inline]
-fn fits_frame(frame: FrameRef<'_>, limits: &FrameLimits) -> bool {
+pub(super) fn fits_frame(frame: FrameRef<'_>, limits: &FrameLimits) -> bool {
     match frame {
         FrameRef::Raft(message) | FrameRef::Group(_, message) => {
             let bytes = message.payload_bytes() + message.entries.len() * ENTRY_OVERHEAD_MAX;

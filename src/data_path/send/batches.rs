@@ -1,4 +1,7 @@
 //! Splits a batch of Raft messages into runs, each of which goes to one peer.
+//!
+//! A run is collected from the application's iterator before the encoder is locked. The core may wait for that lock, so no application
+//! code may run while it is held.
 
 use std::borrow::Borrow;
 use std::cell::Cell;
@@ -9,8 +12,8 @@ use smallvec::SmallVec;
 use super::by_peer::{GROUPED_MAX, for_each_run};
 use super::run::Slot;
 use super::{SendCall, Sent};
-use crate::data_path::send::stream::RUN_MESSAGES_MAX;
 use crate::data_path::spare::with_spare;
+use crate::proto::stream::RUN_MESSAGES_MAX;
 use crate::raftpb::Message;
 
 thread_local! {

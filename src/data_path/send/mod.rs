@@ -15,11 +15,14 @@
 //! | 6 | The caller writes at the end of the run, or leaves that to the core. | `proto/stream/policy.rs` |
 //! | 7 | An accepted message is in doubt until its peer confirms it, or its loss is reported. | `account.rs` |
 //!
+//! `broadcast.rs` takes steps 2 and 3 once for all peers whose encoder is free.
+//!
 //! A call wakes each core at its end. A fan-out to many peers also wakes it earlier, so that it writes while the caller encodes.
 
 pub(crate) mod account;
 mod admission;
 mod batches;
+mod broadcast;
 mod by_peer;
 pub(crate) mod drop_policy;
 pub(crate) mod drops;
@@ -28,6 +31,7 @@ pub(crate) mod stream;
 
 use std::borrow::{Borrow, Cow};
 use std::mem;
+use std::ops::AddAssign;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -58,6 +62,13 @@ pub struct Sent {
     /// Messages that were dropped. The reasons are reported to the observer, and the peer to raft as unreachable, unless the peer
     /// is unknown or paused, or the message is invalid. For a MsgSnap raft always gets a `report_snapshot`.
     pub dropped: usize,
+}
+
+impl AddAssign for Sent {
+    fn add_assign(&mut self, other: Self) {
+        self.accepted += other.accepted;
+        self.dropped += other.dropped;
+    }
 }
 
 /// The senders of one peer that a run has used.

@@ -52,9 +52,7 @@ impl AppendHead {
         {
             return None;
         }
-        if message.to != Some(self.to.0)
-            || message.from != Some(self.from.0)
-            || !message.is(MessageType::MsgApp)
+        if message.to() != self.to.0 || message.from != Some(self.from.0) || !message.is(MessageType::MsgApp)
         {
             return None;
         }

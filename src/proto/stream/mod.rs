@@ -14,6 +14,7 @@ mod read_buffer;
 mod reader;
 #[cfg(feature = "io")]
 pub(crate) mod round_robin;
+mod shared;
 pub(crate) mod sharing;
 mod write_buffer;
 mod writer;
@@ -27,8 +28,10 @@ pub use echo::{CONNECTION_OPTION, Echo, Echoes, TooManyEchoes};
 pub use format::StreamFormat;
 pub(in crate::proto) use read_buffer::ReadBuffer;
 pub use reader::{ReadError, Received, STEP_BYTES, Step, StreamReader, StreamReaderConfig};
+pub(crate) use shared::SharedFrames;
 pub use write_buffer::BodyFraming;
 pub(in crate::proto) use write_buffer::WriteBuffer;
+pub(crate) use writer::RUN_MESSAGES_MAX;
 pub use writer::{
     ENCODED_BYTES_MAX, FLUSH_BYTES, FLUSH_MESSAGES, Flush, Flushed, LANE_MESSAGES_MAX, REFERRED_BYTES_MAX,
     Stalled, StreamWriter, StreamWriterConfig, WriterCounters,

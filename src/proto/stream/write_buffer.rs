@@ -7,13 +7,21 @@
 
 use bytes::Bytes;
 
-use crate::buf::{Chain, Mark, Pool};
+use crate::buf::{Chain, Mark, Piece, Pool};
 use crate::proto::codec::Sink;
 use crate::proto::http::{CHUNK_HEADER_BYTES, CHUNK_TRAILER, LAST_CHUNK, write_chunk_header};
 
 /// Payloads of at least this size are referenced instead of copied into a block: at about this size an
 /// additional segment in the gather list becomes cheaper than the copy.
 const PAYLOAD_BY_REFERENCE_MIN: usize = 2 << 10;
+
+/// Shared frames are referenced from a smaller size than payloads, because they are in the cache, and the blocks of hundreds of links
+/// are not.
+const SHARED_BY_REFERENCE_MIN: usize = 512;
+
+/// Limit on the shared blocks that one chain keeps from their pool. It copies further frames, so a link that is not read cannot
+/// keep a large block for each of many small frames.
+const PINNED_BYTES_MAX: usize = 4 << 20;
 
 /// After a flush above this size the stream counts as busy, and the next chain starts with a large block.
 const BUSY_FLUSH_BYTES: usize = 2 << 10;
@@ -27,6 +35,15 @@ pub enum BodyFraming {
     UntilClose,
 }
 
+/// How many bytes wait for a flush.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Fill {
+    /// Those in blocks of the library.
+    pub(super) encoded: usize,
+    /// Those and the payloads that are taken by reference.
+    pub(super) all: usize,
+}
+
 #[derive(Debug)]
 pub(in crate::proto) struct WriteBuffer {
     pool: Pool,
@@ -35,18 +52,41 @@ pub(in crate::proto) struct WriteBuffer {
     pub(super) chain: Box<Chain>,
     /// Bytes of the chain that are payloads taken by reference.
     referred: usize,
+    /// The size of the shared blocks to which the chain refers.
+    pinned: usize,
     header: Option<Mark>,
     busy: bool,
 }
 
 impl WriteBuffer {
     pub(in crate::proto) fn new(pool: Pool, framing: BodyFraming) -> Self {
-        Self { pool, framing, chain: Box::default(), referred: 0, header: None, busy: false }
+        Self { pool, framing, chain: Box::default(), referred: 0, pinned: 0, header: None, busy: false }
     }
 
-    /// Bytes that wait for a flush in blocks of the library, not by reference.
-    pub(super) const fn copied(&self) -> usize {
-        self.chain.len() - self.referred
+    pub(super) const fn fill(&self) -> Fill {
+        Fill { encoded: self.chain.len() - self.referred, all: self.chain.len() }
+    }
+
+    /// Lets the next chain begin with a large block, or with a small one.
+    pub(super) const fn set_busy(&mut self, busy: bool) {
+        self.busy = busy;
+    }
+
+    /// Adds bytes that other links send too.
+    #[inline]
+    pub(super) fn put_shared(&mut self, piece: &Piece) {
+        match piece {
+            Piece::Encoded { bytes, block_bytes }
+                if bytes.len() >= SHARED_BY_REFERENCE_MIN
+                    && self.pinned + block_bytes <= PINNED_BYTES_MAX =>
+            {
+                self.begin_chunk();
+                self.chain.push_payload(bytes.clone());
+                self.pinned += block_bytes;
+            }
+            Piece::Encoded { bytes, .. } => self.put_slice(bytes),
+            Piece::Payload(payload) => self.put_bytes(payload),
+        }
     }
 
     /// Closes the chunk. The chain is then written in place, or taken from its field.
@@ -57,6 +97,7 @@ impl WriteBuffer {
         }
         self.busy = self.chain.len() > BUSY_FLUSH_BYTES;
         self.referred = 0;
+        self.pinned = 0;
     }
 
     pub(in crate::proto) fn flush(&mut self) -> Chain {
@@ -210,6 +251,21 @@ mod tests {
             let header = format!("{:08x}\r\n", len + 4);
             assert_eq!(chain.to_vec(), [header.as_bytes(), &data, b"tail\r\n"].concat());
         }
+    }
+
+    #[test]
+    fn small_shared_frames_pin_a_bounded_number_of_large_blocks() {
+        let (mut write_buffer, _) = chunked();
+        let shared = Pool::new();
+        for _ in 0..1_000 {
+            let block = shared.take(BLOCK_BYTES[1]).seal();
+            let bytes = block.slice(..SHARED_BY_REFERENCE_MIN);
+            write_buffer.put_shared(&Piece::Encoded { bytes, block_bytes: block.len() });
+        }
+        assert_eq!(shared.stats().out_bytes(), PINNED_BYTES_MAX);
+        assert_eq!(write_buffer.fill().encoded, CHUNK_HEADER_BYTES + 1_000 * SHARED_BY_REFERENCE_MIN);
+        drop(write_buffer.flush());
+        assert_eq!(shared.stats().out_bytes(), 0);
     }
 
     #[test]

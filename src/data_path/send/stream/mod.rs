@@ -15,7 +15,7 @@ use crate::event::DropReason;
 use crate::net::stream_socket::StreamSocket;
 use crate::proto::frame::{Frame, FrameRef};
 use crate::proto::stream::policy::{Sender, WritePolicy};
-use crate::proto::stream::{StreamFormat, StreamWriter};
+use crate::proto::stream::{RUN_MESSAGES_MAX, SharedFrames, StreamFormat, StreamWriter};
 use crate::raftpb::Message;
 use crate::rules::Rule;
 use crate::runtime::clock;
@@ -23,11 +23,6 @@ use crate::sync::{OwnerLock, OwnerLockGuard, Pushed, SendQueue, Weighed};
 
 pub(crate) mod meter;
 mod state;
-
-/// Limit on a run: the messages to one peer that are encoded before room is checked again. A run is collected
-/// from the application's iterator before the encoder is locked: the core may wait for that lock, so no
-/// application code may run while it is held.
-pub(crate) const RUN_MESSAGES_MAX: usize = 64;
 
 /// The send half of one stream.
 #[derive(Debug)]
@@ -298,17 +293,35 @@ impl SendGuard<'_> {
         if let Some(writer) = self.free_writer() {
             sender.check_takes(message.view())?;
             writer.push_frame(message.view());
-            if let Some(state) = self.state.as_deref_mut()
-                && WritePolicy::is_part_full(state.writer.unflushed_bytes(), self.parts)
-            {
-                self.parts += 1;
-                if state.is_free() {
-                    state.send_directly(&self.sender.queue);
-                }
-            }
+            self.write_full_part();
             return Ok(());
         }
         self.enqueue(message.into_frame())
+    }
+
+    /// True if [`SendGuard::push`] would encode each of these appends at once, on a link.
+    #[inline]
+    pub(crate) fn takes_shared(&mut self, frames: &SharedFrames) -> bool {
+        self.sender.is_up() && self.free_writer().is_some_and(|writer| writer.takes_shared(frames))
+    }
+
+    /// Call this only after [`SendGuard::takes_shared`].
+    #[inline]
+    pub(crate) fn push_shared(&mut self, frames: &SharedFrames) {
+        self.state.as_deref_mut().expect("takes_shared was checked").writer.push_shared(frames);
+        self.write_full_part();
+    }
+
+    #[inline]
+    fn write_full_part(&mut self) {
+        if let Some(state) = self.state.as_deref_mut()
+            && WritePolicy::is_part_full(state.writer.unflushed_bytes(), self.parts)
+        {
+            self.parts += 1;
+            if state.is_free() {
+                state.send_directly(&self.sender.queue);
+            }
+        }
     }
 
     #[inline(never)]

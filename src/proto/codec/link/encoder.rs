@@ -11,12 +11,12 @@ use super::{
 };
 use crate::id::{GroupId, MemberId};
 use crate::proto::codec::append::{AppendHead, is_plain_append};
-use crate::proto::codec::encode::{put_entry_frames, put_message};
-use crate::proto::codec::varint::FieldWriter;
+use crate::proto::codec::encode::{key, put_entry_frames, put_message};
+use crate::proto::codec::varint::{FieldWriter, varint_size};
 use crate::proto::codec::wrapped::put_rpc;
 use crate::proto::codec::{Dialect, SPARE_MAX, Sink, StreamKind};
 use crate::proto::frame::FrameRef;
-use crate::raftpb::{Entry, Message};
+use crate::raftpb::{Entry, Message, MessageType};
 
 /// Maximum size of data in a run of appends: with its framing, it fits the minimum space of a sink.
 const DATA_MAX: usize = SPARE_MAX - 128;
@@ -79,9 +79,32 @@ impl LinkEncoder {
         }
     }
 
-    fn fits_append_frame(&self, message: &Message) -> bool {
+    /// True if the frame of this message names neither end of the link.
+    pub(crate) fn fits_append_frame(&self, message: &Message) -> bool {
         let has_type_byte = |entry: &Entry| u8::try_from(entry.r#type.unwrap_or(0)).is_ok();
         is_plain_append(message, self.local, self.remote) && message.entries.iter().all(has_type_byte)
+    }
+
+    /// About how many bytes an append takes.
+    pub(crate) fn estimate_bytes(append: &Message) -> usize {
+        append.payload_bytes() + append.entries.len() * ENTRY_BYTES
+    }
+
+    /// For an append that is encoded as protobuf: how many bytes of its frame depend on the receiver.
+    pub(crate) fn front_bytes(append: &Message) -> usize {
+        MESSAGE_FRONT_BYTES + address_size(append.to)
+    }
+
+    /// Writes those bytes for this link. `rest` is the size of all that follows them.
+    pub(crate) fn encode_front(&self, rest: usize, sink: &mut impl Sink) -> usize {
+        let size = address_size(Some(self.remote.0));
+        let mut writer = FieldWriter::new(sink.spare(SPARE_MAX));
+        writer.slice(&message_front(GroupId(0))(size + rest));
+        writer.scalar(key::TYPE, MessageType::MsgApp as u64);
+        writer.scalar(key::TO, self.remote.0);
+        let written = writer.written;
+        sink.commit(written);
+        written
     }
 
     /// Writes a heartbeat, which the receiver echoes.
@@ -201,6 +224,11 @@ fn put_message_frame(group: GroupId, message: &Message, sink: &mut impl Sink) ->
 /// What precedes a message of this group, for the size of the message.
 fn message_front(group: GroupId) -> impl Fn(usize) -> [u8; MESSAGE_FRONT_BYTES] {
     move |size| frame_front(MESSAGE, GROUP_BYTES + size, &[group.0])
+}
+
+/// The size of an append's first two fields, which are its type and its receiver.
+fn address_size(to: Option<u64>) -> usize {
+    1 + varint_size(MessageType::MsgApp as u64) + to.map_or(0, |to| 1 + varint_size(to))
 }
 
 fn put_opaque(kind: StreamKind, bytes: &Bytes, sink: &mut impl Sink) -> usize {

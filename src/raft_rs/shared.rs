@@ -1,0 +1,125 @@
+//! One append for all followers that are in step.
+//!
+//! raft-rs copies the entries of a proposal into a message for each follower. Instead, a proposal leaves a *deferred* append in the
+//! node: a MsgAppend without entries, whose `reject_hint` is the index of its last entry. The follower's progress advances as usual.
+//! [`take_shared`] later reads the entries once, for all followers whose appends are equal.
+//!
+//! An application may also send messages in its own way. So appends are deferred only for a follower whose earlier append has passed
+//! [`take_shared`]. If a deferred append goes another way nevertheless, it is a valid empty append. The follower rejects the next one,
+//! raft-rs begins to probe, and that ends the deferral.
+
+use std::mem;
+
+use ::raft::eraftpb::{Message, MessageType};
+use ::raft::{GetEntriesContext, INVALID_INDEX, Progress, ProgressState, Raft, RawNode, Storage};
+use rustc_hash::FxHashMap;
+
+use super::codec::message_type;
+
+/// The `pending_snapshot` of a follower whose appends may be deferred. raft-rs reads that field only in the state `Snapshot`, and
+/// resets it at each change of state.
+const MAY_DEFER: u64 = u64::MAX;
+
+/// Appends that several followers get.
+#[derive(Debug)]
+pub struct SharedAppends {
+    /// The followers.
+    pub to: Vec<u64>,
+    /// In their order, and without a receiver.
+    pub appends: Vec<Message>,
+}
+
+pub(super) fn is_append(message: &Message) -> bool {
+    message_type(message) == MessageType::MsgAppend as i32
+}
+
+fn is_deferred(message: &Message) -> bool {
+    is_append(message) && message.reject_hint != 0
+}
+
+/// The index of the last entry that this append has, or will get.
+pub(super) fn last_index(append: &Message) -> u64 {
+    append.entries.last().map_or_else(|| append.index.max(append.reject_hint), |last| last.index)
+}
+
+pub(super) fn may_defer(progress: &Progress) -> bool {
+    progress.state == ProgressState::Replicate
+        && progress.pending_snapshot == MAY_DEFER
+        && progress.pending_request_snapshot == INVALID_INDEX
+}
+
+/// Makes an append without entries stand for those up to `last`.
+pub(super) const fn defer(append: &mut Message, last: u64) {
+    append.reject_hint = last;
+}
+
+/// Removes the appends that several followers get from the messages of a `Ready`, and returns them. All appends have their entries
+/// afterwards, and those to one follower keep their order.
+pub fn take_shared<T: Storage>(node: &mut RawNode<T>, messages: &mut Vec<Message>) -> Vec<SharedAppends> {
+    let mut has_deferred = false;
+    for append in messages.iter().filter(|message| is_append(message)) {
+        if is_deferred(append) {
+            has_deferred = true;
+        } else if let Some(progress) = node.raft.mut_prs().get_mut(append.to)
+            && progress.state == ProgressState::Replicate
+        {
+            progress.pending_snapshot = MAY_DEFER;
+        }
+    }
+    if !has_deferred {
+        return Vec::new();
+    }
+    let mut groups = group_by_appends(messages.extract_if(.., |message| is_append(message)).collect());
+    for group in &mut groups {
+        let before = group.appends.len();
+        group.appends.retain_mut(|append| complete(&node.raft, append));
+        if group.appends.len() < before {
+            group.to.iter().for_each(|id| node.report_unreachable(*id));
+        }
+    }
+    for SharedAppends { to, appends } in groups.extract_if(.., |group| group.to.len() == 1) {
+        messages.extend(appends.into_iter().map(|append| Message { to: to[0], ..append }));
+    }
+    groups
+}
+
+/// Joins the followers that get equal appends.
+fn group_by_appends(mut appends: Vec<Message>) -> Vec<SharedAppends> {
+    appends.sort_by_cached_key(|append| append.to);
+    let mut groups: Vec<SharedAppends> = Vec::new();
+    // Equal lists have equal keys, so each list is compared with one other.
+    let mut by_key = FxHashMap::default();
+    for own in appends.chunk_by_mut(|one, next| one.to == next.to) {
+        let to = own[0].to;
+        own.iter_mut().for_each(|append| append.to = 0);
+        let key = (own.len(), own[0].index, own[0].commit);
+        match by_key.get(&key).map(|&at: &usize| &mut groups[at]).filter(|group| group.appends == own) {
+            Some(group) => group.to.push(to),
+            None => {
+                by_key.insert(key, groups.len());
+                groups.push(SharedAppends { to: vec![to], appends: own.iter_mut().map(mem::take).collect() });
+            }
+        }
+    }
+    groups
+}
+
+/// Gives a deferred append its entries. Returns false if the log has lost them to a later leader or to a compaction.
+fn complete<T: Storage>(raft: &Raft<T>, append: &mut Message) -> bool {
+    if !is_deferred(append) {
+        return true;
+    }
+    let last = mem::take(&mut append.reject_hint);
+    // With `batch_append`, raft-rs adds the follower's next entries to an append that it takes for empty.
+    let last = match append.entries.first() {
+        None => last,
+        Some(first) if first.index == last + 1 => last_index(append),
+        Some(_) => return false,
+    };
+    if !raft.raft_log.match_term(last, append.term) {
+        return false;
+    }
+    let entries = raft.raft_log.slice(append.index + 1, last + 1, None, GetEntriesContext::empty(false));
+    append.set_entries(entries.unwrap_or_default().into_iter().collect());
+    last_index(append) == last
+}
