@@ -53,15 +53,25 @@ impl Checkout {
         Ok(program)
     }
 
-    /// Like [`Self::build_go`], for a baseline that a comparison can do without. After a failure it prints the cause, and
-    /// deletes an earlier build.
+    /// Like [`Self::build_go`], for a baseline that a comparison can do without.
     #[must_use]
     pub fn build_optional_go(&self, name: &str, module: &str, package: &str) -> Option<PathBuf> {
-        let skip = |error: &anyhow::Error| {
-            complain("raftring-perf", format_args!("{name} is SKIPPED: {error:#}"));
-            let _ = fs::remove_file(self.program(name));
-        };
-        self.build_go(name, module, package).inspect_err(skip).ok()
+        self.build_go(name, module, package).inspect_err(|error| self.skip(name, error)).ok()
+    }
+
+    /// Builds such a baseline with the script `build.sh` in `directory`.
+    pub fn build_optional_by_script(&self, name: &str, directory: &str) {
+        let directory = self.root.join(directory);
+        let mut script = Command::new(directory.join("build.sh"));
+        if let Err(error) = run(script.current_dir(directory).arg(self.program(name))) {
+            self.skip(name, &error);
+        }
+    }
+
+    /// Prints why a baseline was not built, and deletes an earlier build.
+    fn skip(&self, name: &str, error: &anyhow::Error) {
+        complain("raftring-perf", format_args!("{name} is SKIPPED: {error:#}"));
+        let _ = fs::remove_file(self.program(name));
     }
 }
 

@@ -16,7 +16,9 @@ use crate::engine::EngineArgs;
 pub use crate::followers::Followers;
 use crate::followers::{FOLLOWERS_MAX, Ports};
 use crate::measure::floor::link::Wait;
-use crate::measure::plan::{Host, Mode, PROPOSALS_PER_CALL, Pace, Plan, RATE_MAX, Receive, Sending, WINDOW};
+use crate::measure::plan::{
+    Host, LeaderKind, Mode, PROPOSALS_PER_CALL, Pace, Plan, RATE_MAX, Receive, Sending, WINDOW,
+};
 use crate::quantity::{count, duration, mebibytes, rate, size, size_in_memory};
 use crate::results::export::Files;
 use crate::rivals::{self, GRPC, PLAIN_TCP, TUNED_TCP};
@@ -66,7 +68,7 @@ pub enum Command {
     /// Runs several programs in interleaved rounds.
     #[command(flatten)]
     Comparison(Comparison),
-    /// Measures the tables of docs/internals/benchmarks.md, and prints them as Markdown. All take 25 minutes after the builds.
+    /// Measures the tables of docs/internals/benchmarks.md, and prints them as Markdown. All take 35 minutes after the builds.
     Tables(TablesArgs),
     /// Sends messages from a leader to its followers, limited by a window or at a fixed rate.
     Push(PushArgs),
@@ -270,6 +272,12 @@ pub struct ProposeArgs {
     /// So many of the first --cores are the leader's. Each sends every proposal to its own share of the followers.
     #[arg(long, default_value_t = 1, value_name = "N", value_parser = count)]
     pub leader_cores: usize,
+    /// What makes the appends.
+    #[arg(long, value_enum, ignore_case = true, default_value = "synthetic")]
+    pub leader: LeaderKind,
+    /// Followers only check and ack, without a transport. They stand for followers on machines of their own.
+    #[arg(long)]
+    pub ack_only: bool,
     /// The calls of the transport.
     #[command(flatten)]
     pub calls: CallArgs,
@@ -485,6 +493,8 @@ impl LoadArgs {
             leader_cores: 1,
             send: Sending::Lent,
             receive: Receive::Lent,
+            leader: LeaderKind::Synthetic,
+            ack_only: false,
         };
         plan.check()?;
         affinity::check(&plan.cores)?;
@@ -519,7 +529,7 @@ impl ProposeArgs {
             // Without the schedule, which every plan of this mode needs, the other flags are those of a push.
             let pace = Some(Pace { rate, burst: self.burst });
             let CallArgs { send, receive } = self.calls;
-            let Self { proposals_per_call, leader_cores, .. } = *self;
+            let Self { proposals_per_call, leader_cores, leader, ack_only, .. } = *self;
             let plan = Plan {
                 mode: Mode::Load,
                 pace,
@@ -527,6 +537,8 @@ impl ProposeArgs {
                 receive,
                 proposals_per_call,
                 leader_cores,
+                leader,
+                ack_only,
                 proposal_window: self.window,
                 ..push.clone()
             };

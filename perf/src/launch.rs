@@ -15,6 +15,7 @@ use raftring::{Cores, CoresConfig};
 use crate::checkout::{self, Checkout};
 use crate::cli::{self, Command, DriverName, LoadArgs, Suite};
 use crate::engine;
+use crate::measure::plan::LeaderKind;
 use crate::results::export::Files;
 use crate::rivals::{self, PLAIN_TCP, Rival, Source, TUNED_TCP};
 
@@ -31,6 +32,8 @@ const MEMBER_HARNESS: &str = "raftring-member-perf";
 pub struct Needs {
     /// TLS takes longer to build than all the rest, so only its loads get it.
     has_tls: bool,
+    /// The codec of raft-rs is slow to build too.
+    has_raft_rs: bool,
     rivals: Vec<&'static Rival>,
     driver: DriverName,
     /// Flags for the files of a single run, where its command line names none.
@@ -41,10 +44,16 @@ impl Needs {
     /// Returns `None` for a command that does not measure in this program.
     #[must_use]
     pub fn of(command: &Command) -> Option<Self> {
-        let plain =
-            Self { has_tls: false, rivals: Vec::new(), driver: DriverName::Auto, default_files: Vec::new() };
+        let plain = Self {
+            has_tls: false,
+            has_raft_rs: false,
+            rivals: Vec::new(),
+            driver: DriverName::Auto,
+            default_files: Vec::new(),
+        };
         let single = |name, load: &LoadArgs| Self {
             has_tls: load.tls,
+            has_raft_rs: false,
             rivals: Vec::new(),
             driver: load.driver,
             default_files: default_files(name, &load.files, load.hgrm.as_ref()),
@@ -52,7 +61,9 @@ impl Needs {
         Some(match command {
             Command::Push(args) => single("push", &args.load),
             Command::Rtt(args) => single("rtt", args),
-            Command::Load(args) => single("load", &args.load),
+            Command::Load(args) => {
+                Self { has_raft_rs: args.leader == LeaderKind::RaftRs, ..single("load", &args.load) }
+            }
             Command::Floor(args) => Self { has_tls: false, ..single("floor", &args.load) },
             Command::Engine(args) => {
                 let default_files = default_files(engine::COMMAND, &args.files, args.hgrm.as_ref());
@@ -72,8 +83,11 @@ impl Needs {
                     Suite::Load(flags) => flags.iter().any(|flag| flag == "--tls"),
                     _ => suite == Suite::Tls,
                 };
+                let names_raft_rs =
+                    |flag: &String| flag.to_lowercase().trim_start_matches("--leader=") == "raft-rs";
+                let has_raft_rs = matches!(suite, Suite::Load(flags) if flags.iter().any(names_raft_rs));
                 let rivals = args.rivals_of(suite).into_iter().filter_map(rivals::named);
-                Self { has_tls, rivals: rivals.collect(), driver: args.driver, ..plain }
+                Self { has_tls, has_raft_rs, rivals: rivals.collect(), driver: args.driver, ..plain }
             }
             _ => return None,
         })
@@ -81,10 +95,11 @@ impl Needs {
 
     /// Builds the programs, and replaces this process by raftring-perf with the same command. It returns only an error.
     pub fn build_and_start(&self, checkout: &Checkout) -> Result<()> {
-        let mut is_built = !self.has_tls && checkout.profile == "release";
+        let mut is_built = !self.has_tls && !self.has_raft_rs && checkout.profile == "release";
         let mut arguments = Vec::from_iter(PACKAGES.map(str::to_owned));
         arguments.push("--bin=raftring-perf".to_owned());
         arguments.extend((!self.has_tls).then(|| "--no-default-features".to_owned()));
+        arguments.extend(self.has_raft_rs.then(|| "--features=raftring-perf/raft-rs".to_owned()));
         for Rival { name, source, .. } in &self.rivals {
             match source {
                 Source::Cargo(package) => {
@@ -92,6 +107,7 @@ impl Needs {
                     arguments.extend([format!("--package={package}"), format!("--bin={name}")]);
                 }
                 Source::Go(module) => drop(checkout.build_optional_go(name, module, ".")),
+                Source::Script(directory) => checkout.build_optional_by_script(name, directory),
             }
         }
         if !is_built {

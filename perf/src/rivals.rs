@@ -9,10 +9,16 @@ use crate::results::report::OWN_NAME;
 pub const PLAIN_TCP: &str = "tcp-tokio";
 /// TCP with all the tuning that we know.
 pub const TUNED_TCP: &str = "tcp-tuned";
+/// Tuned TCP that also encodes each proposal once for all followers.
+pub const SHARED_TCP: &str = "tcp-shared";
 /// gRPC with tonic.
 pub const GRPC: &str = "tonic";
 /// etcd's transport, in Go.
 pub const RAFTHTTP: &str = "go-rafthttp";
+/// Aeron, in Java.
+pub const AERON: &str = "aeron";
+/// ZeroMQ, through libzmq.
+pub const ZEROMQ: &str = "zeromq";
 
 /// A program that takes the flags of a load, and prints a `RESULT` line.
 #[derive(Clone, Copy, Debug)]
@@ -25,8 +31,8 @@ pub struct Rival {
     pub source: Source,
     /// The flags of which it has only one value. It refuses other values.
     pub fixed_flags: &'static [(&'static str, &'static str)],
-    /// It has the command `load`, besides `push` and `rtt`.
-    pub has_load: bool,
+    /// The loads that it has.
+    pub commands: &'static [&'static str],
     /// `follow` may start it for a leader on another machine.
     pub has_remote_followers: bool,
 }
@@ -38,10 +44,13 @@ pub enum Source {
     Cargo(&'static str),
     /// It is the Go module in this directory. It is optional: a comparison skips it if it cannot be built.
     Go(&'static str),
+    /// The script `build.sh` in this directory builds it, at the path that it is given. It is optional too.
+    Script(&'static str),
 }
 
 const SLEEPS: (&str, &str) = ("--spin", "never");
 const EPOLL: (&str, &str) = ("--driver", "epoll");
+const ALL_LOADS: &[&str] = &["push", "rtt", "load"];
 
 /// All rivals.
 pub const RIVALS: &[Rival] = &[
@@ -50,7 +59,7 @@ pub const RIVALS: &[Rival] = &[
         title: "plain TCP",
         source: Source::Cargo("raftring-perf-tcp"),
         fixed_flags: &[SLEEPS, EPOLL],
-        has_load: true,
+        commands: ALL_LOADS,
         has_remote_followers: true,
     },
     Rival {
@@ -58,7 +67,15 @@ pub const RIVALS: &[Rival] = &[
         title: "tuned TCP",
         source: Source::Cargo("raftring-perf-tcp"),
         fixed_flags: &[EPOLL],
-        has_load: true,
+        commands: ALL_LOADS,
+        has_remote_followers: true,
+    },
+    Rival {
+        name: SHARED_TCP,
+        title: "shared TCP",
+        source: Source::Cargo("raftring-perf-tcp"),
+        fixed_flags: &[EPOLL],
+        commands: ALL_LOADS,
         has_remote_followers: true,
     },
     Rival {
@@ -66,7 +83,7 @@ pub const RIVALS: &[Rival] = &[
         title: "gRPC",
         source: Source::Cargo("raftring-perf-tonic"),
         fixed_flags: &[SLEEPS, EPOLL],
-        has_load: true,
+        commands: ALL_LOADS,
         has_remote_followers: true,
     },
     Rival {
@@ -74,7 +91,23 @@ pub const RIVALS: &[Rival] = &[
         title: "rafthttp",
         source: Source::Go("perf/rivals/go-rafthttp"),
         fixed_flags: &[SLEEPS, EPOLL, ("--host", "thread"), ("--send", "owned"), ("--receive", "owned")],
-        has_load: false,
+        commands: &["push", "rtt"],
+        has_remote_followers: false,
+    },
+    Rival {
+        name: AERON,
+        title: "Aeron",
+        source: Source::Script("perf/rivals/aeron"),
+        fixed_flags: &[EPOLL],
+        commands: &["load"],
+        has_remote_followers: false,
+    },
+    Rival {
+        name: ZEROMQ,
+        title: "ZeroMQ",
+        source: Source::Script("perf/rivals/zeromq"),
+        fixed_flags: &[SLEEPS, EPOLL],
+        commands: &["load"],
         has_remote_followers: false,
     },
 ];
@@ -96,10 +129,16 @@ pub fn title(program: &str) -> &str {
     named(program).map_or(program, |rival| rival.title)
 }
 
+/// True unless the program is known to lack this command.
+#[must_use]
+pub fn has_command(program: &str, command: &str) -> bool {
+    named(program).is_none_or(|rival| rival.commands.contains(&command))
+}
+
 /// True unless the program is known to lack the command `load`.
 #[must_use]
 pub fn has_load(program: &str) -> bool {
-    named(program).is_none_or(|rival| rival.has_load)
+    has_command(program, "load")
 }
 
 /// The program to which relative rates refer: the first of `programs` that has `load`, or else raftring.

@@ -61,6 +61,7 @@ fn followers_in_other_processes_serve_every_load_one_after_another() {
         "rtt --host thread",
         "load --rate 1k",
         "load --rate 1k --host thread",
+        "load --rate max --window 32",
     ] {
         let output = lead(load, &addresses);
         let text = String::from_utf8_lossy(&output.stdout);

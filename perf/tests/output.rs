@@ -164,14 +164,14 @@ fn an_interrupted_run_prints_and_saves_what_it_has_measured() {
 }
 
 #[test]
-fn a_saturated_run_lasts_twenty_windows_and_drops_nothing() {
+fn a_saturated_run_lasts_eight_windows_and_drops_nothing() {
     let flags = "load --rate max --window 50 --followers 1,3 --warmup 0 --duration 1us --json -";
     let output = Command::new(PROGRAM).args(flags.split(' ')).output().expect("it starts");
     let reports: Vec<Report> = serde_json::from_slice(&output.stdout).expect("nothing but JSON");
     assert_eq!(reports.len(), 2);
     for Report { result, elapsed_s, .. } in reports {
         let acked = result.proposals.expect("it is a load").proposals_per_s * elapsed_s;
-        assert!((acked > 999.0 || elapsed_s >= 20.0) && result.dropped == 0, "{result}");
+        assert!((acked > 399.0 || elapsed_s >= 20.0) && result.dropped == 0, "{result}");
     }
 }
 

@@ -57,8 +57,10 @@ fn each_command_gets_the_builds_and_the_files_that_it_needs() {
         ("", false, "tcp-tokio tcp-tuned", String::new()),
         ("sweep", false, "tcp-tokio tcp-tuned tonic", String::new()),
         ("compare --rival tonic --rival ./mine -- rtt --tls", true, "tonic", String::new()),
-        ("follow --listen 127.0.0.1:7000", true, "tcp-tokio tcp-tuned tonic", String::new()),
+        ("follow --listen 127.0.0.1:7000", true, "tcp-tokio tcp-tuned tcp-shared tonic", String::new()),
         ("follow --listen 127.0.0.1:7000 --rival tcp-tuned", true, "tcp-tuned", String::new()),
+        ("compare --rival tcp-shared -- load --leader raft-rs", false, "tcp-shared", String::new()),
+        ("load --leader=raft-rs --json j --hgrm h", false, "", String::new()),
         ("push --tls --json mine.json", true, "", format!(" --hgrm {results}")),
         ("floor --hgrm mine", false, "", format!(" --json {results}/floor.json")),
     ] {
@@ -68,6 +70,7 @@ fn each_command_gets_the_builds_and_the_files_that_it_needs() {
         let built = Vec::from_iter(build.split(' ').filter_map(|flag| flag.strip_prefix("--bin=")));
         assert_eq!(built.join(" "), format!("raftring-perf {binaries}").trim_end(), "{line}");
         assert_eq!(build.contains("--no-default-features"), !has_tls, "{line}");
+        assert_eq!(build.contains("--features=raftring-perf/raft-rs"), line.contains("raft-rs"), "{line}");
         let started = format!("started {line}{added}").trim_end().to_owned() + " .\n";
         assert!(text.contains(&started), "{line}: {text}");
     }

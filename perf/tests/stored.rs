@@ -27,6 +27,14 @@ fn unpack(release: &str, test: &str) -> Scratch {
     directory
 }
 
+/// Returns what raftring-perf prints for this command line.
+fn run_in(directory: &Scratch, line: &str) -> String {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_raftring-perf"));
+    let output = command.args(line.split(' ')).current_dir(directory.path()).output().expect("it starts");
+    assert!(output.status.success(), "{line}: {output:?}");
+    String::from_utf8(output.stdout).expect("it is text")
+}
+
 /// Checks that `read` has all that is stored. It may have further fields.
 fn assert_contains(read: &Value, stored: &Value, place: &str) {
     match stored {
@@ -74,18 +82,34 @@ fn every_field_of_stored_result_lines_is_read() {
 fn report_and_diff_show_a_baseline_that_no_longer_exists() {
     for (release, ratio) in RELEASES {
         let directory = unpack(release, "stored-report");
-        let run = |line: &str| {
-            let mut command = Command::new(env!("CARGO_BIN_EXE_raftring-perf"));
-            let output =
-                command.args(line.split(' ')).current_dir(directory.path()).output().expect("it starts");
-            assert!(output.status.success(), "{release}, {line}: {output:?}");
-            String::from_utf8(output.stdout).expect("it is text")
-        };
+        let run = |line: &str| run_in(&directory, line);
         for results in ["comparison", "output.txt"] {
             let page = run(&format!("report --output - {results}"));
             assert!(page.contains("raftring / tcp-monoio") && page.contains(ratio), "{release}, {results}");
         }
         let differences = run("diff output.txt load.json");
         assert!(differences.lines().any(|line| line.starts_with("tcp-monoio push ")), "{differences}");
+    }
+}
+
+#[test]
+fn results_of_the_earlier_meter_are_not_compared_silently() {
+    const WARNING: &str = "Not comparable: 1 of 2 runs of `load` are from 0.9.0 or earlier";
+    for (release, _) in RELEASES {
+        let directory = unpack(release, "stored-meter");
+        run_in(
+            &directory,
+            "load --followers 3 --rate 1000 --duration 50ms --warmup 0 --cores 0 --json new.json",
+        );
+        let today = saved::read(&directory.path().join("new.json")).expect("it has results");
+        fs::write(directory.path().join("new.txt"), today[0].line()).expect("a file");
+        assert!(run_in(&directory, "diff load.json new.txt").contains(WARNING), "{release}");
+        assert!(
+            run_in(&directory, "report --output - load.json new.json").contains("Not comparable"),
+            "{release}"
+        );
+        for alike in ["diff load.json load.json", "diff new.txt new.txt"] {
+            assert!(!run_in(&directory, alike).contains("Not comparable"), "{release}, {alike}");
+        }
     }
 }

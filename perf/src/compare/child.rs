@@ -70,7 +70,7 @@ impl Program {
         match rival {
             _ if path.is_file() => Ok(Some(Self::rival(&path))),
             // The build has printed why it is skipped.
-            Some(Rival { source: Source::Go(_), .. }) => Ok(None),
+            Some(Rival { source: Source::Go(_) | Source::Script(_), .. }) => Ok(None),
             Some(_) => bail!("there is no program at {}: use perf/run.sh, which builds it", path.display()),
             None => {
                 let names = Vec::from_iter(rivals::RIVALS.iter().map(|rival| rival.name)).join(", ");
@@ -119,7 +119,7 @@ impl Program {
         if case.is_engine() {
             return self.name == OWN_NAME;
         }
-        rivals::has_load(&self.name) || case.flags.first().is_none_or(|command| command != "load")
+        case.flags.first().is_none_or(|command| rivals::has_command(&self.name, command))
     }
 
     /// Runs `case` and returns what it reported; its files go to `folder`.
@@ -144,10 +144,12 @@ impl Program {
             .stderr(Stdio::piped())
             .spawn()
             .with_context(|| format!("cannot start {}", self.path.display()))?;
-        check(&wait_or_kill(child, time_limit(&arguments))?)?;
-        let file = File::open(&json).with_context(|| format!("it left no {}", json.display()))?;
-        let mut reports: Vec<Report> = serde_json::from_reader(BufReader::new(file))
-            .with_context(|| format!("{} is no list of reports", json.display()))?;
+        let mut reports = check(&wait_or_kill(child, time_limit(&arguments))?)?;
+        // The JSON has more than the lines, but a program need not write it.
+        if let Ok(file) = File::open(&json) {
+            reports = serde_json::from_reader(BufReader::new(file))
+                .with_context(|| format!("{} is no list of reports", json.display()))?;
+        }
         // A program in another language does not note where it ran.
         for report in reports.iter_mut().filter(|report| report.origin.is_none()) {
             let origin = Origin { build: String::new(), flags: arguments.join(" "), ..machine.origin(None) };
@@ -181,8 +183,8 @@ fn wait_or_kill(child: Child, limit: Duration) -> Result<Output> {
     output.context("cannot read its output")
 }
 
-/// Checks that the program succeeded and printed valid `RESULT` lines.
-fn check(output: &Output) -> Result<()> {
+/// Checks that the program succeeded and printed valid `RESULT` lines, and returns those.
+fn check(output: &Output) -> Result<Vec<Report>> {
     if !output.status.success() {
         let said = String::from_utf8_lossy(&output.stderr);
         bail!("{}", format!("{}: {}", output.status, said.trim()).trim_end_matches(": "));
@@ -190,10 +192,7 @@ fn check(output: &Output) -> Result<()> {
     let text = String::from_utf8_lossy(&output.stdout);
     let lines: Vec<&str> = text.lines().filter(|line| line.starts_with("RESULT")).collect();
     ensure!(!lines.is_empty(), "it printed no RESULT line");
-    for line in lines {
-        line.parse::<ResultLine>()?;
-    }
-    Ok(())
+    lines.into_iter().map(|line| line.parse::<ResultLine>().map(Report::from)).collect()
 }
 
 #[cfg(test)]
@@ -202,6 +201,8 @@ mod tests {
     use rustix::process::test_kill_process;
 
     use super::*;
+    use crate::measure::scratch::Scratch;
+    use crate::results::result_line::tests::LINE;
     use crate::rivals::{RAFTHTTP, notes};
 
     #[test]
@@ -225,6 +226,15 @@ mod tests {
         assert_eq!(seconds("push", "--followers 3"), 65);
         assert_eq!(seconds("push", "--duration=10min --warmup 2s"), 662);
         assert_eq!(seconds("floor", "--duration 2s --warmup 0"), 80);
+    }
+
+    #[test]
+    fn a_program_need_not_write_json() {
+        let folder = Scratch::new(&env::temp_dir()).expect("a directory");
+        let case = Case { name: "push".to_owned(), flags: vec!["-c".to_owned(), format!("echo {LINE}")] };
+        let reports =
+            Program::rival(Path::new("sh")).run(&case, folder.path(), &[0]).expect("it prints a line");
+        assert_eq!(Vec::from_iter(reports.iter().map(Report::line)), [LINE]);
     }
 
     #[test]

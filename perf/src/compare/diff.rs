@@ -46,6 +46,7 @@ pub fn run(args: &DiffArgs) -> Result<()> {
         let lines = [saved::origin(reports), saved::missing_runs(reports)].concat();
         lines.iter().try_for_each(|line| writeln!(out, "{side}: {line}"))?;
     }
+    saved::mixed_meters(before.iter().chain(&after)).iter().try_for_each(|line| writeln!(out, "{line}"))?;
     print(&mut out, &before, &after)?;
     out.end()
 }

@@ -343,6 +343,7 @@ impl<'a> Comparison<'a> {
             writeln!(out)?;
         }
         screen::print_origin(out, reports)?;
+        saved::mixed_meters(reports).iter().try_for_each(|line| writeln!(out, "{line}"))?;
         if !self.is_overview() || details {
             rivals::notes(reports.iter().map(Report::program))
                 .iter()

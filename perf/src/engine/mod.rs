@@ -318,6 +318,8 @@ fn report(args: &EngineArgs, Measured { latencies, cpu_ns, .. }: &Measured) -> R
         remote_cpu_ns_per_msg: None,
         unacked: None,
         window_limit: None,
+        leader: None,
+        ack_only: None,
     };
     let mut report = Report {
         percentiles_us: percentiles_us(latencies),

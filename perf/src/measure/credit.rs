@@ -4,6 +4,8 @@
 //! Before it waits, the load *declares* the frontier it needs and checks again; a follower stores its
 //! frontier and then checks for a declaration. Both sides store before they load, sequentially consistent, so
 //! at least one of them sees the other.
+//!
+//! In `load`, each core of the leader takes the place of a follower. Its frontier is the first proposal that it may not send yet.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,4 +1,4 @@
-//! The load of `push`: decides what to send next and what to wait for.
+//! The load of `push` and `load`: decides what to send next and what to wait for.
 //!
 //! It has no thread and never blocks, so the same code runs as a task on a core and on an application thread
 //! (see [`crate::measure::drive`]). The batch rule is the same for every competitor:
@@ -7,26 +7,15 @@
 //!   ([`Plan::batch`](crate::measure::plan::Plan::batch)) gets one; all of them go in one `send`;
 //! - on a schedule: each burst that is due goes to every follower, late ones together.
 //!
-//! `load` is an open loop: its latencies count from the time at which a burst was due, and bursts that were due within
-//! the measured window are sent even if the load has fallen behind at its end. While too many proposals wait for a
-//! quorum ([`Plan::uncommitted_max`](crate::measure::plan::Plan::uncommitted_max)), further ones are sent late.
-//! With `--rate max` only that window limits the load, and latencies count from the send.
+//! The proposals of `load` have their own rules, in `proposer.rs`.
 
-use std::iter::StepBy;
 use std::ops::Range;
 use std::sync::Arc;
 
 use crate::measure::batch::Batch;
 use crate::measure::meter::Meter;
-use crate::measure::plan::{Mode, PROPOSALS_PER_CALL, Pace, Plan};
-use crate::measure::quorum;
-
-/// How long an open loop may take at the end to send what was due before, in nanoseconds. What is left then counts as
-/// dropped.
-const CATCH_UP_MAX: u64 = 10_000_000;
-
-/// A saturating load begins with so many single proposals, which show the round trip without a queue.
-const LONE_PROPOSALS: u64 = 3;
+use crate::measure::plan::{PROPOSALS_PER_CALL, Pace, Plan};
+use crate::measure::proposer::Proposer;
 
 /// The next action for the driver of a load.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -68,6 +57,11 @@ impl Schedule {
         self.pace.bursts_before(time.saturating_sub(self.start))
     }
 
+    /// The most bursts from `first` on that go in one `send`.
+    pub(crate) const fn one_send_from(&self, first: u64) -> Range<u64> {
+        first..first.saturating_add(self.bursts_per_send_max)
+    }
+
     /// The bursts from `first` on that are due at `now` and go in one `send`.
     #[must_use]
     pub fn due_by(&self, now: u64, first: u64) -> Range<u64> {
@@ -85,15 +79,12 @@ pub struct Load {
     meter: Arc<Meter>,
     batch: u64,
     in_flight_max: u64,
-    uncommitted_max: u64,
     /// The CPUs of the plan without the leader's.
     other_cpus: Vec<usize>,
     schedule: Option<Schedule>,
-    is_open_loop: bool,
-    is_saturated: bool,
+    /// With `load`, this makes the messages.
+    proposer: Option<Proposer>,
     bursts: u64,
-    /// The followers to which this load sends.
-    followers: StepBy<Range<usize>>,
     /// The number of the next message for each follower of the plan.
     next: Vec<u64>,
 }
@@ -114,26 +105,35 @@ impl Load {
             meter: Arc::clone(meter),
             batch: plan.batch() as u64,
             in_flight_max: plan.in_flight_max() as u64,
-            uncommitted_max: plan.uncommitted_max() as u64,
             other_cpus: plan.cores[plan.leader_cores..].to_vec(),
             schedule,
-            followers: (0..plan.followers).step_by(1),
-            is_open_loop: plan.mode == Mode::Load,
-            is_saturated: plan.is_saturated(),
+            proposer: schedule.and_then(|schedule| Proposer::new(plan, meter, schedule)),
             bursts: 0,
             next: vec![0; plan.followers],
         }
     }
 
+    /// The same load for a player that can broadcast: a proposal of `load` is one message, for all [`Batch::receivers`].
+    #[must_use]
+    pub const fn broadcasting(mut self) -> Self {
+        if let Some(proposer) = &mut self.proposer {
+            proposer.broadcasts = true;
+        }
+        self
+    }
+
     /// The part of this load that one of the leader's cores sends. All parts have the same schedule.
     #[must_use]
     pub fn part_of_core(&self, plan: &Plan, core: usize) -> Self {
-        Self { followers: (core..plan.followers).step_by(plan.leader_cores), ..self.clone() }
+        Self { proposer: self.proposer.as_ref().map(|whole| whole.of_core(plan, core)), ..self.clone() }
     }
 
     /// Ends the waits that this load has declared.
     pub fn withdraw(&self) {
-        self.followers.clone().for_each(|follower| self.meter.credits.withdraw(follower));
+        match &self.proposer {
+            Some(proposer) => proposer.withdraw(),
+            None => (0..self.next.len()).for_each(|follower| self.meter.credits.withdraw(follower)),
+        }
     }
 
     /// The schedule, if it has one.
@@ -145,7 +145,7 @@ impl Load {
     /// True for the load of `load`.
     #[must_use]
     pub fn is_open_loop(&self) -> bool {
-        self.is_open_loop
+        self.proposer.is_some()
     }
 
     /// The CPUs of the plan without the leader's.
@@ -163,11 +163,11 @@ impl Load {
     /// Fills `batch`, which must be empty, with the messages that may be sent now.
     pub fn turn(&mut self, batch: &mut Batch) -> Turn {
         debug_assert!(batch.is_empty(), "the driver hands over every batch");
+        if let Some(proposer) = &mut self.proposer {
+            return proposer.turn(batch);
+        }
         if self.meter.is_over() {
-            return match self.schedule {
-                Some(schedule) if self.is_open_loop && !self.is_saturated => self.catch_up(schedule, batch),
-                _ => Turn::Over,
-            };
+            return Turn::Over;
         }
         match self.schedule {
             Some(schedule) => self.turn_scheduled(schedule, batch),
@@ -179,16 +179,9 @@ impl Load {
         let now = self.meter.clock.now();
         loop {
             for burst in schedule.due_by(now, self.bursts) {
-                if !self.may_propose() {
-                    break;
-                }
-                let due = if self.is_saturated { now } else { schedule.due(burst) };
-                if !self.is_saturated {
-                    self.meter.late(due, now);
-                }
-                let stamp = if self.is_open_loop { due } else { now };
-                for follower in self.followers.clone() {
-                    self.offer(follower, stamp, batch);
+                self.meter.late(schedule.due(burst), now);
+                for follower in 0..self.next.len() {
+                    self.offer(follower, now, batch);
                 }
                 self.bursts += 1;
             }
@@ -200,43 +193,7 @@ impl Load {
             if next > now {
                 return Turn::WaitUntil(next);
             }
-            if !self.may_propose() && self.may_wait_for_quorum() {
-                return Turn::Wait;
-            }
         }
-    }
-
-    fn window(&self) -> u64 {
-        if self.is_saturated && self.bursts <= LONE_PROPOSALS { 1 } else { self.uncommitted_max }
-    }
-
-    /// False while too many proposals of an open loop wait for a quorum.
-    fn may_propose(&self) -> bool {
-        let window = self.window();
-        let keeping_up = self.followers.clone().filter(|&to| self.in_flight(to) < window);
-        !self.is_open_loop || keeping_up.count() >= quorum::needed(self.followers.len())
-    }
-
-    /// Declares for each follower the frontier that allows the next proposal.
-    fn may_wait_for_quorum(&self) -> bool {
-        for follower in self.followers.clone() {
-            // The frontiers are read again below, after all declarations.
-            _ = self.meter.credits.declare(follower, (self.next[follower] + 1).saturating_sub(self.window()));
-        }
-        !self.may_propose()
-    }
-
-    /// Sends what was due before the end.
-    fn catch_up(&mut self, schedule: Schedule, batch: &mut Batch) -> Turn {
-        let end = self.meter.closed_at();
-        let (due, has_time) = (schedule.bursts_before(end), self.meter.clock.now() < end + CATCH_UP_MAX);
-        if self.bursts < due && has_time && self.turn_scheduled(schedule, batch) == Turn::Send {
-            return Turn::Send;
-        }
-        let left = due.saturating_sub(self.bursts);
-        self.bursts += left;
-        self.followers.clone().for_each(|follower| self.meter.skipped(follower, left * self.batch));
-        Turn::Over
     }
 
     /// Adds one burst for a follower, or skips it if the follower is too far behind. A skipped burst uses no
@@ -252,7 +209,7 @@ impl Load {
     fn turn_windowed(&mut self, batch: &mut Batch) -> Turn {
         loop {
             let now = self.meter.clock.now();
-            for follower in self.followers.clone() {
+            for follower in 0..self.next.len() {
                 if self.room(follower) >= self.batch {
                     self.append(follower, now, batch);
                 }
@@ -300,7 +257,6 @@ mod tests {
     use raftring::raftpb::Message;
 
     use super::*;
-    use crate::measure::message::member_id;
     use crate::measure::plan::tests::push;
 
     fn fresh(plan: &Plan) -> (Arc<Meter>, Load) {
@@ -347,70 +303,6 @@ mod tests {
             }
         };
         assert!(matches!(next, Turn::WaitUntil(at) if at >= start + 8_000_000));
-    }
-
-    #[test]
-    fn an_open_loop_sends_what_was_due_and_counts_from_the_schedule() {
-        let pace = Some(Pace { rate: 1_000, burst: 1 });
-        let (meter, mut load) = fresh(&Plan { mode: Mode::Load, pace, ..push() });
-        let start = load.schedule().expect("it has a pace").due(0);
-        meter.open();
-        let opened = meter.clock.now();
-        meter.clock.sleep_until(opened + 3_500_000);
-        let mut batch = Batch::default();
-        while meter.sent_to(0) <= (opened + 3_500_000 - start) / 1_000_000 {
-            assert_eq!(load.turn(&mut batch), Turn::Send);
-            batch.clear();
-        }
-        meter.clock.sleep_until(opened + 20_500_000);
-        meter.close();
-        while {
-            batch.clear();
-            load.turn(&mut batch)
-        } == Turn::Send
-        {}
-        assert!(meter.missing() >= 21 * 2, "what was not sent is missing, too");
-        // The first was due before the window, and the others were answered late.
-        let sent = meter.sent_to(0);
-        meter.arrived(0, 0..sent);
-        let outcome = meter.outcome();
-        assert!((1..sent).contains(&outcome.latencies.len()), "{} of {sent}", outcome.latencies.len());
-        assert!(outcome.latencies.max() >= 19_000_000 && outcome.lateness.max() >= 2_400_000);
-    }
-
-    #[test]
-    fn proposals_wait_for_a_quorum_and_skip_a_follower_that_is_too_far_behind() {
-        // Messages of 64 MiB, of which two may be in flight to each of three followers.
-        let (mode, pace) = (Mode::Load, Some(Pace { rate: 1_000, burst: 1 }));
-        let plan = Plan { mode, pace, followers: 3, entry_size: 1 << 20, entries_per_message: 64, ..push() };
-        let (meter, mut load) = fresh(&plan);
-        meter.open();
-        let mut batch = Batch::default();
-        let mut after_ten_bursts = || {
-            meter.clock.sleep_until(meter.clock.now() + 10_000_000);
-            let mut sent = Vec::new();
-            while load.turn(&mut batch) == Turn::Send {
-                sent.extend(batch.iter().map(|message| (message.to, meter.messages.number(message))));
-                batch.clear();
-            }
-            sent
-        };
-        let message = |follower: usize, number: u64| (Some(member_id(follower + 1)), Some(number));
-        assert_eq!(after_ten_bursts().len(), 3 * 2);
-        meter.arrived(0, 0..2);
-        assert_eq!(after_ten_bursts(), [], "one of three followers is no quorum");
-        meter.arrived(1, 0..2);
-        assert_eq!(after_ten_bursts(), [message(0, 2), message(1, 2), message(0, 3), message(1, 3)]);
-        meter.arrived(0, 2..4);
-        meter.arrived(2, 0..2);
-        assert_eq!(after_ten_bursts(), [message(0, 4), message(2, 2), message(0, 5), message(2, 3)]);
-        meter.arrived(2, 2..4);
-        meter.close();
-        assert_eq!(load.turn(&mut Batch::default()), Turn::Over);
-        let outcome = meter.outcome();
-        assert!(outcome.dropped >= 3 * 40 - 10, "{} of 120 messages", outcome.dropped);
-        // Only the first two proposals have two acks. Messages 2 and 3 are different proposals for followers 0 and 2.
-        assert_eq!(outcome.answers.expect("it is an open loop").proposals, 2);
     }
 
     #[test]

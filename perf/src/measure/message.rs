@@ -20,6 +20,16 @@ pub const TERM: u64 = 7;
 /// The index before the first message: large enough to need four bytes, as in a real log.
 pub const INDEX_BASE: u64 = 10_000_000;
 
+/// The first byte of each entry's data.
+const FIRST_BYTE: u8 = 7;
+
+/// A follower's check of an entry's data.
+#[inline]
+#[must_use]
+pub fn is_intact(data: &[u8]) -> bool {
+    data.first().is_none_or(|byte| *byte == FIRST_BYTE)
+}
+
 /// The id of the leader (0) or of a follower (1..), spread over 64 bits like etcd's hashes.
 #[must_use]
 pub fn member_id(member: usize) -> u64 {
@@ -50,7 +60,7 @@ impl Messages {
     #[must_use]
     pub fn of(entry_size: usize, entries_per_message: usize) -> Self {
         // Not zeros, so that no layer can optimise for them.
-        let payload = (0..entry_size).map(|i| (i as u8).wrapping_mul(31).wrapping_add(7)).collect();
+        let payload = (0..entry_size).map(|i| (i as u8).wrapping_mul(31).wrapping_add(FIRST_BYTE)).collect();
         Self { payload, entries_per_message: entries_per_message as u64 }
     }
 
@@ -103,29 +113,53 @@ impl Messages {
     }
 
     /// The responses of a follower to received appends and hellos. Consecutive appends get one ack, as raft's acks are
-    /// cumulative; its `commit` is the index of the first of them, so that lost appends are not counted.
+    /// cumulative. It covers only [intact](is_intact) entries.
     pub fn answers<'a>(&'a self, received: &'a [Message]) -> impl Iterator<Item = Message> + 'a {
-        let mut rest = received;
+        let mut appends = received.iter().filter(|message| message.is(MessageType::MsgApp)).peekable();
+        let intact =
+            |append: &Message| append.entries.iter().filter(|it| is_intact(it.data())).count() as u64;
         std::iter::from_fn(move || {
-            let is_append = |message: &Message| message.r#type == Some(MessageType::MsgApp as i32);
-            rest = &rest[rest.iter().position(is_append)?..];
-            let count = self.number(&rest[0]).map_or(1, |number| self.count_from(number, rest).max(1));
-            let (run, behind) = rest.split_at(count);
-            rest = behind;
-            Some(Message { commit: run[0].index.filter(|_| count > 1), ..self.answer(&run[count - 1]) })
+            let first = appends.next()?;
+            let mut end = first.index() + intact(first);
+            while let Some(next) = appends.next_if(|next| next.index() == end && next.to == first.to) {
+                end += intact(next);
+            }
+            Some(self.covering(first.index()..end, self.answer(first)))
         })
+    }
+
+    /// The ack of `follower` (0..) for the entries that follow the start of `indexes`, up to and including their end.
+    #[must_use]
+    pub fn ack_of(&self, follower: usize, indexes: Range<u64>) -> Message {
+        self.covering(indexes, self.hello_back(follower))
+    }
+
+    /// The `commit` of an ack is the index at which it begins, so that lost appends are not counted. An ack for one message has none.
+    fn covering(&self, indexes: Range<u64>, ack: Message) -> Message {
+        let is_one_message = indexes.end - indexes.start == self.entries_per_message;
+        Message { index: Some(indexes.end), commit: (!is_one_message).then_some(indexes.start), ..ack }
+    }
+
+    /// The entries that an ack covers, numbered from 0 after [`INDEX_BASE`]. Returns `None` if it covers none, or is no ack.
+    #[must_use]
+    pub fn acked_entries(&self, ack: &Message) -> Option<Range<u64>> {
+        if !ack.is(MessageType::MsgAppResp) {
+            return None;
+        }
+        let end = ack.index?.checked_sub(INDEX_BASE)?;
+        let start = match ack.commit {
+            Some(index) => index.checked_sub(INDEX_BASE)?,
+            None => end.checked_sub(self.entries_per_message)?,
+        };
+        (start < end).then_some(start..end)
     }
 
     /// The numbers of the messages that a response of [`Self::answer`] or [`Self::answers`] is about.
     #[must_use]
     pub fn answered(&self, answer: &Message) -> Option<Range<u64>> {
-        if answer.r#type != Some(MessageType::MsgAppResp as i32) {
-            return None;
-        }
-        let number = |index: u64| Some(index.checked_sub(INDEX_BASE)? / self.entries_per_message);
-        let end = number(answer.index?)?;
-        let start = answer.commit.map_or_else(|| end.checked_sub(1), number)?;
-        (start < end).then_some(start..end)
+        let entries = self.acked_entries(answer)?;
+        let numbers = entries.start / self.entries_per_message..entries.end / self.entries_per_message;
+        (!numbers.is_empty()).then_some(numbers)
     }
 
     /// The response of a follower to a hello, sent on the other stream.
@@ -218,6 +252,22 @@ mod tests {
         let all = [first, second.clone(), messages.hello(1), second];
         assert_eq!([0, 1, 7].map(|number| messages.count_from(number, &all)), [2, 0, 0]);
         assert_eq!(messages.count_from(1, &all[1..]), 1);
+    }
+
+    #[test]
+    fn an_ack_covers_appends_of_any_length_and_no_damaged_entry() {
+        let messages = Messages::of(4, 1);
+        let append = |first: u64, count: u64| Message {
+            entries: (1..=count).map(|k| messages.entry(INDEX_BASE + first + k)).collect(),
+            ..messages.append(0, first)
+        };
+        let mut received = [append(0, 5), append(5, 2), append(7, 1)];
+        let acked = |received: &[Message]| {
+            Vec::from_iter(messages.answers(received).map(|ack| messages.acked_entries(&ack)))
+        };
+        assert_eq!(acked(&received), [Some(0..8)]);
+        received[1].entries[1].data = Some("damaged".into());
+        assert_eq!(acked(&received), [Some(0..6), Some(7..8)]);
     }
 
     #[test]

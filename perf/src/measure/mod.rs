@@ -13,6 +13,7 @@
 //! not depend on the transport, so the same plan drives raftring, and a port of it drives etcd's own rafthttp
 //! (`rivals/go-rafthttp`). [`floor`] measures plain sockets as a baseline.
 
+pub mod ack_only;
 pub mod batch;
 pub mod causes;
 pub mod certificate;
@@ -28,10 +29,13 @@ pub mod meter;
 pub mod outcome;
 pub mod plan;
 pub mod player;
+mod proposer;
 pub mod quorum;
+pub mod raft_leader;
 mod raftring_follower;
 pub mod raftring_player;
 pub mod remote;
+mod replication;
 pub mod rival;
 pub mod rtt;
 pub mod scratch;

@@ -72,6 +72,8 @@ impl Report {
             remote_cpu_ns_per_msg: outcome.remote_cpu_ns.map(|cpu_ns| cpu_ns as f64 / messages.max(1.0)),
             unacked: outcome.answers.as_ref().map(|answers| answers.unacked).filter(|unacked| *unacked > 0),
             window_limit: limiting_window(plan, outcome),
+            leader: outcome.answers.as_ref().map(|_| plan.leader.to_string()),
+            ack_only: outcome.answers.as_ref().map(|_| plan.ack_only),
         };
         Self {
             result,

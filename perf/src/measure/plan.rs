@@ -1,6 +1,8 @@
 //! The plan of a run, fixed before the first message is sent.
 
 use std::fmt;
+use std::iter::StepBy;
+use std::ops::Range;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
@@ -9,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::followers::{FOLLOWERS_MAX, Ports};
 pub use crate::results::result_line::RATE_MAX;
+use crate::results::result_line::SYNTHETIC_LEADER;
 pub use crate::results::saved::short_name;
 
 /// Maximum number of messages for one follower in one `send` while the load is limited by the window.
@@ -27,8 +30,8 @@ pub const PROPOSALS_PER_CALL: usize = 16;
 /// The default of `--window`.
 pub const WINDOW: usize = 1024;
 
-/// Limits of the proposals of `load` in flight to one follower. Further ones are skipped and counted as dropped, as
-/// under `--rate`.
+/// Limits of the proposals of `load` in flight to one follower. A follower that lags further gets no more, and they count
+/// as dropped.
 const PROPOSALS_MAX: usize = 1 << 18;
 /// All followers together.
 const PROPOSED_BYTES_MAX: usize = 512 << 20;
@@ -37,6 +40,9 @@ const PROPOSED_BYTES_MAX: usize = 512 << 20;
 /// overloaded transport goes on at its highest rate. Both are within the default limits of raftring's queues.
 const UNCOMMITTED_MAX: usize = 2048;
 const UNCOMMITTED_BYTES_MAX: usize = 16 << 20;
+
+/// A saturated leader waits for a follower that lacks so many windows, so no follower is starved.
+const LAG_WINDOWS_MAX: usize = 4;
 
 /// No program sustains so many messages per second to all followers without batching most of them.
 const BATCHED_RATE_MIN: u64 = 3_000_000;
@@ -80,6 +86,15 @@ pub enum Receive {
     Lent,
     /// As owned values, through `Raft::process`.
     Owned,
+}
+
+/// What makes the appends of `load`.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, clap::ValueEnum)]
+pub enum LeaderKind {
+    /// The load itself: one append for each proposal, and no log.
+    Synthetic,
+    /// A `RawNode` of raft-rs with a log in memory: one append for the proposals of a call. It steps every ack.
+    RaftRs,
 }
 
 /// A fixed schedule instead of a window.
@@ -147,6 +162,10 @@ pub struct Plan {
     pub send: Sending,
     /// How followers get their messages in push mode.
     pub receive: Receive,
+    /// What makes the appends of `load`.
+    pub leader: LeaderKind,
+    /// The followers of `load` only check and ack: see [`crate::measure::ack_only`].
+    pub ack_only: bool,
 }
 
 impl Plan {
@@ -189,6 +208,21 @@ impl Plan {
             ensure!(pace.burst > 0, "--burst 0 never sends: give at least 1");
             ensure!(self.mode != Mode::Rtt, "--rate belongs to push: rtt has one message in flight");
         }
+        if self.leader == LeaderKind::RaftRs {
+            ensure!(
+                cfg!(feature = "raft-rs"),
+                "this build has no raft-rs: use perf/run.sh, or the feature raftring-perf/raft-rs"
+            );
+            ensure!(self.leader_cores == 1, "a raft-rs leader has one core: leave --leader-cores out");
+            ensure!(self.send == Sending::Lent, "raft-rs makes its own messages: leave --send out");
+        }
+        if self.ack_only {
+            ensure!(!self.tls, "followers that only ack have no TLS: leave --tls or --ack-only out");
+            ensure!(
+                self.remote.is_empty(),
+                "followers that only ack are in this process: give a number of --followers"
+            );
+        }
         Ok(())
     }
 
@@ -224,6 +258,18 @@ impl Plan {
         let bytes = self.entry_size * self.entries_per_message;
         let default = (UNCOMMITTED_BYTES_MAX / bytes.max(1)).clamp(2, UNCOMMITTED_MAX);
         self.proposal_window.unwrap_or(default).min(self.in_flight_max())
+    }
+
+    /// Proposals of `load` by which a follower may lag. A saturated leader then waits for it, and any other leaves it out.
+    #[must_use]
+    pub fn lag_max(&self) -> usize {
+        let windows = if self.is_saturated() { LAG_WINDOWS_MAX * self.uncommitted_max() } else { usize::MAX };
+        windows.min(self.in_flight_max())
+    }
+
+    /// The followers (0..) to which this core of the leader sends.
+    pub(crate) fn followers_of(&self, core: usize) -> StepBy<Range<usize>> {
+        (core..self.followers).step_by(self.leader_cores)
     }
 
     /// True for `load --rate max`, which has no schedule to keep: it proposes whenever the window has room.
@@ -317,6 +363,12 @@ impl Plan {
         if self.leader_cores != 1 {
             label += &format!("-l{}", self.leader_cores);
         }
+        if self.leader != LeaderKind::Synthetic {
+            label += &format!("-{}", self.leader);
+        }
+        if self.ack_only {
+            label += "-ack-only";
+        }
         if !self.remote.is_empty() {
             label += "-remote";
         }
@@ -370,6 +422,15 @@ impl fmt::Display for Mode {
     }
 }
 
+impl fmt::Display for LeaderKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Synthetic => SYNTHETIC_LEADER,
+            Self::RaftRs => "raft-rs",
+        })
+    }
+}
+
 impl fmt::Display for Pace {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "r{}b{}", self.rate, self.burst)
@@ -410,7 +471,15 @@ pub(crate) mod tests {
             leader_cores: 1,
             send: Sending::Lent,
             receive: Receive::Lent,
+            leader: LeaderKind::Synthetic,
+            ack_only: false,
         }
+    }
+
+    /// A `load` with three followers, and one entry in each proposal.
+    pub(crate) fn proposals(rate: u64) -> Plan {
+        let pace = Some(Pace { rate, burst: 1 });
+        Plan { mode: Mode::Load, pace, followers: 3, entries_per_message: 1, ..push() }
     }
 
     #[test]
@@ -479,6 +548,9 @@ pub(crate) mod tests {
         let refused = |plan: Plan| plan.check().expect_err("must be refused").to_string();
         assert!(push().check().is_ok());
         assert!(refused(Plan { followers: 0, ..push() }).contains("--followers"));
+        assert!(refused(Plan { ack_only: true, tls: true, ..proposals(1) }).contains("--ack-only"));
+        let owned = Plan { leader: LeaderKind::RaftRs, send: Sending::Owned, ..proposals(1) };
+        assert!(refused(owned).contains("raft-rs"));
         assert!(refused(Plan { window: 0, ..push() }).contains("--window"));
         assert!(refused(Plan { entry_size: usize::MAX, ..push() }).contains("--entry-size"));
         assert!(refused(Plan { pace: Some(Pace { rate: 0, burst: 1 }), ..push() }).contains("--rate"));

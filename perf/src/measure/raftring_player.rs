@@ -18,6 +18,8 @@ use raftring::{
 };
 use socket2::{Domain, Socket, Type};
 
+use crate::measure::ack_only::AckOnly;
+use crate::measure::ack_only::link::Listener;
 use crate::measure::batch::Batch;
 use crate::measure::causes::Causes;
 use crate::measure::certificate::{self, Pem};
@@ -58,7 +60,7 @@ impl Player for Raftring {
     }
 
     fn play(&self, plan: &Plan, meter: &Arc<Meter>, watch: &mut dyn FnMut()) -> Result<()> {
-        let cluster = Cluster::start(plan, meter)?;
+        let mut cluster = Cluster::start(plan, meter)?;
         cluster.connect()?;
         let load = cluster.start_load()?;
         watch();
@@ -80,6 +82,8 @@ struct Cluster {
     /// The leader, and the followers that are in this process.
     members: Vec<Arc<Member>>,
     remotes: Remotes,
+    /// The followers of `--ack-only`. Their listener keeps its port until the end.
+    ack_only: Option<(AckOnly, Listener)>,
     /// What followers in other processes need for TLS.
     certificate: Option<Pem>,
     causes: Causes,
@@ -116,7 +120,7 @@ impl Cluster {
         let hosts = remotes.hosts()?;
         let tls = files.as_ref().map(|files| certificate::make_for(files.path(), hosts)).transpose()?;
         let certificate = tls.as_ref().map(certificate::read).transpose()?;
-        let here = if remotes.is_empty() { plan.followers } else { 0 };
+        let here = if remotes.is_empty() && !plan.ack_only { plan.followers } else { 0 };
         let causes = Causes::default();
         let members = (0..=here).map(|number| {
             let member = Arc::new(Member {
@@ -139,7 +143,8 @@ impl Cluster {
         let members = members.collect::<Result<Vec<_>>>()?;
         let (plan, meter) = (plan.clone(), Arc::clone(meter));
         let host_threads = Vec::new();
-        Ok(Self { plan, meter, cores, members, remotes, certificate, causes, host_threads }.with_hosts())
+        Ok(Self { plan, meter, cores, members, remotes, ack_only: None, certificate, causes, host_threads }
+            .with_hosts())
     }
 
     /// Starts the application thread of each member that has one.
@@ -154,7 +159,10 @@ impl Cluster {
     /// Connects all members and waits until hellos have arrived at the followers on the msgapp stream and at
     /// the leader on the message stream. Otherwise the only message of a round trip could be lost on a stream
     /// that is not up.
-    fn connect(&self) -> Result<()> {
+    fn connect(&mut self) -> Result<()> {
+        if self.plan.ack_only {
+            return self.connect_ack_only();
+        }
         if !self.remotes.is_empty() {
             return self.connect_remotes();
         }
@@ -197,6 +205,33 @@ impl Cluster {
             }
             are_all_heard
         })
+    }
+
+    /// Starts the followers that only ack, and waits until each has both links.
+    fn connect_ack_only(&mut self) -> Result<()> {
+        let leader = self.members[0].transport();
+        let (mut followers, listener) = (AckOnly::new(&self.plan), Listener::new()?);
+        let url = listener.url()?;
+        let has_links = |&number: &usize| {
+            leader
+                .peer_stats(member_id(number))
+                .is_some_and(|stats| stats.msgapp.is_link && stats.message.is_link)
+        };
+        // The backlog of one listener takes the links and the probes of all these.
+        for numbers in Vec::from_iter(1..=self.plan.followers).chunks(CONNECTING_MAX / 4) {
+            for &number in numbers {
+                leader.add_peer_on(self.plan.leaders_core(number), member_id(number), [&url])?;
+            }
+            let mut accepted = Ok(());
+            self.causes.wait_until("every follower has its links", START_MAX, || {
+                accepted = listener.accept(&mut followers);
+                accepted.is_err() || numbers.iter().all(has_links)
+            })?;
+            accepted?;
+        }
+        self.members[0].connected.store(true, Ordering::SeqCst);
+        self.ack_only = Some((followers, listener));
+        Ok(())
     }
 
     /// Starts the followers in other processes and waits until each has answered a hello, which shows that both
@@ -244,16 +279,16 @@ impl Cluster {
             }
             (Mode::Push | Mode::Load, Host::Thread) => {
                 let (done, running) = channel();
-                let mut load = Load::new(&self.plan, &self.meter);
-                let owns = self.plan.send == Sending::Owned;
+                let mut load = Load::new(&self.plan, &self.meter).broadcasting();
+                let (meter, owns) = (Arc::clone(&self.meter), self.plan.send == Sending::Owned);
                 thread::spawn(move || {
-                    drive::on_thread(&mut load, |batch| send(&leader, batch, owns));
+                    drive::on_thread(&mut load, |batch| send(&leader, &meter, batch, owns));
                     let _ = done.send(());
                 });
                 Ok(Running(vec![running]))
             }
             (Mode::Push | Mode::Load, Host::Core) => {
-                let whole = Load::new(&self.plan, &self.meter);
+                let whole = Load::new(&self.plan, &self.meter).broadcasting();
                 let owns = self.plan.send == Sending::Owned;
                 let signals = Vec::from_iter((0..self.plan.leader_cores).map(|_| Signal::new()));
                 let raised = signals.clone();
@@ -261,9 +296,9 @@ impl Cluster {
                 let mut running = Vec::new();
                 for (core, signal) in signals.into_iter().enumerate() {
                     let mut load = whole.part_of_core(&self.plan, core);
-                    let leader = leader.clone();
+                    let (leader, meter) = (leader.clone(), Arc::clone(&self.meter));
                     let part = self.on_core(core, move || async move {
-                        let send = |batch: &Batch| send(&leader, batch, owns);
+                        let send = |batch: &Batch| send(&leader, &meter, batch, owns);
                         drive::on_core(&mut load, send, async || signal.raised().await).await;
                     });
                     running.extend(part?.0);
@@ -315,17 +350,22 @@ impl Cluster {
             ensure!(host.join().is_ok(), "an application thread panicked");
         }
         self.cores.stop();
+        self.ack_only.map_or(Ok(()), |(followers, _)| followers.stop())?;
         self.remotes.finish(&self.meter)
     }
 }
 
 /// An application whose raft makes each message anew allocates it, as cloning does here.
-fn send(leader: &Transport, batch: &Batch, owns: bool) {
-    if owns {
-        leader.send(batch.iter().cloned());
-    } else {
-        leader.send_slice(batch);
+fn send(leader: &Transport, meter: &Meter, batch: &Batch, owns: bool) {
+    if let Some(raft) = meter.raft() {
+        return raft.send(leader).unwrap_or_else(|error| meter.fail(error));
     }
+    match batch.receivers() {
+        Some(followers) if owns => leader.broadcast(followers, &Vec::from(&batch[..])),
+        Some(followers) => leader.broadcast(followers, batch),
+        None if owns => leader.send(batch.iter().cloned()),
+        None => leader.send_slice(batch),
+    };
 }
 
 impl Running {
@@ -355,18 +395,26 @@ fn config_of(plan: &Plan, number: usize, tls: Option<Tls>) -> Config {
     config.placement = Placement::Core(plan.core_of(number));
     (config.listen_tls, config.tls) = (plan.tls && plan.remote.is_empty(), tls);
     config.allow_plaintext = !plan.remote.is_empty();
-    let window = plan.proposal_window.unwrap_or(plan.window);
+    let window = queued_max(plan).unwrap_or(plan.window);
     config.lane_messages_max = config.lane_messages_max.max(window).min(LANE_MESSAGES_MAX);
     config.lane_bytes_max = config.lane_bytes_max.max(window_bytes(plan));
     config
 }
 
-/// Bytes for one follower that the load may hand over without waiting for credit, so its queue must take them.
+/// Messages for one follower that the load may hand over without waiting for credit, so its queue must take them.
 /// On a schedule without `--window` the default limits apply, and what exceeds them is dropped.
+fn queued_max(plan: &Plan) -> Option<usize> {
+    match plan.pace {
+        None => Some(plan.window),
+        Some(pace) if plan.is_saturated() => Some(plan.lag_max() + pace.burst),
+        Some(_) => plan.proposal_window,
+    }
+}
+
+/// The payload of these messages.
 fn window_bytes(plan: &Plan) -> usize {
     let message = plan.entry_size * plan.entries_per_message;
-    let window = if plan.pace.is_none() { Some(plan.window) } else { plan.proposal_window };
-    window.map_or(0, |window| window.saturating_mul(message))
+    queued_max(plan).map_or(0, |window| window.saturating_mul(message))
 }
 
 impl Member {

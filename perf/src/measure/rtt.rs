@@ -63,10 +63,21 @@ impl Leader {
     #[must_use]
     pub fn process(&self, messages: &[Message]) -> Begun<'_> {
         let now = self.meter.clock.now();
-        if self.mode != Mode::Rtt {
-            self.count(messages, now);
-            return Begun::new();
+        match self.mode {
+            Mode::Rtt => return self.continue_circles(messages, now),
+            Mode::Push => self.count(messages, now),
+            Mode::Load => {
+                for ack in messages {
+                    if let Some(&follower) = self.followers.get(&ack.from()) {
+                        self.meter.acked(now, follower, ack);
+                    }
+                }
+            }
         }
+        Begun::new()
+    }
+
+    fn continue_circles(&self, messages: &[Message], now: u64) -> Begun<'_> {
         let begin = |answer: &Message| {
             // Only the answer to the message in flight ends a round trip. Any other, such as a late answer to a hello,
             // would start a second one, and wait for a lock that this call may hold.
@@ -81,7 +92,7 @@ impl Leader {
         messages.iter().filter_map(begin).collect()
     }
 
-    /// Counts answers, consecutive ones of a follower together.
+    /// Counts the answers of remote followers to a push, consecutive ones of a follower together.
     fn count(&self, messages: &[Message], now: u64) {
         let mut run: Option<(usize, Range<u64>)> = None;
         for (follower, numbers) in messages.iter().filter_map(|message| self.answered(message)) {
@@ -149,9 +160,7 @@ mod tests {
         let meter = Arc::new(Meter::new(&plan));
         let leader = Leader::new(&plan, &meter);
         meter.open();
-        for follower in 0..3 {
-            meter.sent(follower, 2, meter.clock.now());
-        }
+        meter.replication.as_ref().expect("it is a load").propose(0, 0..2, meter.clock.now());
         let answers_of = |follower| {
             let appends = [0, 1].map(|number| meter.messages.append(follower, number));
             answers(&meter, &appends).collect::<Vec<_>>()

@@ -54,7 +54,7 @@ const COLUMNS: [(&str, &str); 6] = [
     ("result", "samples p50_us p90_us p99_us p999_us max_us dropped wait_max_us share_min"),
     ("result/proposals", "rate proposals_per_s answer_p50_us answer_p99_us late_p50_us late_p99_us"),
     ("origin", "date host cpu cpus kernel release commit build driver flags others_percent"),
-    ("result", "remote_cpu_ns_per_msg unacked window_limit"),
+    ("result", "remote_cpu_ns_per_msg unacked window_limit leader ack_only"),
 ];
 
 fn csv(reports: &[Report]) -> Result<String> {

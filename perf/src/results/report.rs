@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::histogram;
 use super::origin::{self, Origin};
 use crate::output::{self, Output};
-use crate::results::result_line::{Fields, ResultLine};
+use crate::results::result_line::{Fields, ResultLine, SYNTHETIC_LEADER};
 
 /// The name of this program in comparisons.
 pub const OWN_NAME: &str = "raftring";
@@ -210,6 +210,12 @@ impl Report {
         if let Some(proposals) = &r.proposals {
             load += &format!(" --rate {}", proposals.rate_flag());
         }
+        if let Some(leader) = r.leader.as_ref().filter(|leader| *leader != SYNTHETIC_LEADER) {
+            load += &format!(" --leader {leader}");
+        }
+        if r.ack_only == Some(true) {
+            load += " --ack-only";
+        }
         if r.tls {
             load += " --tls";
         }
@@ -235,6 +241,10 @@ impl Report {
             writeln!(out, "  {}\n  {}", origin.software(), origin.machine())?;
         }
         self.warnings().iter().try_for_each(|line| writeln!(out, "  {line}"))?;
+        if let Some(leader) = &r.leader {
+            let followers = if r.ack_only == Some(true) { "only ack" } else { "are whole transports" };
+            writeln!(out, "  The leader is {leader}, and the followers {followers}.")?;
+        }
         if let Some(proposals) = &r.proposals {
             writeln!(
                 out,

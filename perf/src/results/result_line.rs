@@ -16,6 +16,9 @@ const MARK: &str = "RESULT";
 /// The `rate` of `load --rate max`, which is more than any program sustains.
 pub const RATE_MAX: u64 = 100_000_000;
 
+/// The `leader` of a `load` without `--leader`.
+pub const SYNTHETIC_LEADER: &str = "synthetic";
+
 /// A percentile with fewer samples above it is not shown: it would be the maximum, or chance.
 const SAMPLES_ABOVE_MIN: u64 = 10;
 
@@ -91,6 +94,12 @@ pub struct ResultLine {
     /// The window of `load`, if it has limited the rate.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub window_limit: Option<u64>,
+    /// The `--leader` of `load`. Releases up to 0.9.0 have none, and their meter worked for each proposal and follower.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub leader: Option<String>,
+    /// Whether the followers of `load` only checked and acked.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ack_only: Option<bool>,
 }
 
 /// The figures of an open loop. The latencies of its `RESULT` line are those until a quorum had answered.
@@ -98,7 +107,7 @@ pub struct ResultLine {
 pub struct Proposals {
     /// Proposals per second that were due.
     pub rate: f64,
-    /// Proposals per second that a quorum answered.
+    /// Proposals per second that a quorum answered; with `--rate max`, that all followers answered.
     pub proposals_per_s: f64,
     /// From the scheduled time to the answer of any follower.
     pub answer_p50_us: Option<f64>,
@@ -171,7 +180,9 @@ impl fmt::Display for ResultLine {
         self.build.iter().try_for_each(|build| write!(f, " build={build}"))?;
         self.remote_cpu_ns_per_msg.iter().try_for_each(|cpu| write!(f, " remote_cpu_ns_per_msg={cpu:.1}"))?;
         self.unacked.iter().try_for_each(|unacked| write!(f, " unacked={unacked}"))?;
-        self.window_limit.iter().try_for_each(|window| write!(f, " window_limit={window}"))
+        self.window_limit.iter().try_for_each(|window| write!(f, " window_limit={window}"))?;
+        self.leader.iter().try_for_each(|leader| write!(f, " leader={leader}"))?;
+        self.ack_only.iter().try_for_each(|ack_only| write!(f, " ack_only={ack_only}"))
     }
 }
 
@@ -226,6 +237,8 @@ impl FromStr for ResultLine {
             remote_cpu_ns_per_msg: fields.optional("remote_cpu_ns_per_msg")?,
             unacked: fields.optional("unacked")?,
             window_limit: fields.optional("window_limit")?,
+            leader: fields.optional("leader")?,
+            ack_only: fields.optional("ack_only")?,
         })
     }
 }
@@ -296,7 +309,8 @@ pub(crate) mod tests {
         );
         let open_loop = format!(
             "{LINE} rate=10000 proposals_per_s=9999 answer_p50_us=80.5 answer_p99_us=100.0 late_p50_us=- late_p99_us=3.0 \
-             samples=7 wait_max_us=12.5 share_min=0.97 build=lto remote_cpu_ns_per_msg=8.5 unacked=3 window_limit=2048"
+             samples=7 wait_max_us=12.5 share_min=0.97 build=lto remote_cpu_ns_per_msg=8.5 unacked=3 window_limit=2048 \
+             leader=raft-rs ack_only=true"
         );
         let line: ResultLine = open_loop.parse().expect("a valid line");
         assert_eq!(line.to_string(), open_loop);

@@ -82,6 +82,20 @@ pub fn missing_runs(reports: &[Report]) -> Vec<String> {
     failed.into_iter().chain(causes).chain(by_load(reports).iter().filter_map(Load::unequal_rounds)).collect()
 }
 
+/// A warning if some runs of `load` are from the meter of releases up to 0.9.0, and others from today's.
+pub fn mixed_meters<'a>(reports: impl IntoIterator<Item = &'a Report>) -> Option<String> {
+    let loads = reports.into_iter().filter(|run| run.result.proposals.is_some());
+    let (old, new): (Vec<_>, Vec<_>) = loads.partition(|run| run.result.leader.is_none());
+    (!old.is_empty() && !new.is_empty()).then(|| {
+        format!(
+            "Not comparable: {} of {} runs of `load` are from 0.9.0 or earlier. That meter cost time for each proposal and follower, \
+             and its highest rate was that of a quorum.",
+            old.len(),
+            old.len() + new.len()
+        )
+    })
+}
+
 /// Lines on where results are from, and whether other programs have disturbed them; none if the results do not say it.
 #[must_use]
 pub fn origin(reports: &[Report]) -> Vec<String> {

@@ -1,5 +1,6 @@
 //! `perf/run.sh tables`: measures the tables of `docs/internals/benchmarks.md`, and prints them as Markdown.
 
+mod broadcast;
 mod cells;
 mod engines;
 mod loads;
@@ -38,6 +39,7 @@ enum Name {
     ManyGroups,
     SmallServer,
     Replication,
+    Broadcast,
     FanOut,
     OtherLoads,
     Messages,
@@ -52,6 +54,7 @@ impl Name {
             Self::ManyGroups => engines::many_groups(runner),
             Self::SmallServer => loads::small_server(runner),
             Self::Replication => return loads::replication(runner),
+            Self::Broadcast => return broadcast::tables(runner),
             Self::FanOut => engines::fan_out(runner),
             Self::OtherLoads => loads::other_loads(runner),
             Self::Messages => loads::messages(runner),

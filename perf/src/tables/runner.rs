@@ -10,6 +10,7 @@ use crate::checkout::Checkout;
 use crate::compare::figures;
 use crate::output::complain;
 use crate::results::measurements::{self, Measurements};
+use crate::results::report::Report;
 use crate::results::saved;
 use crate::signals;
 
@@ -29,13 +30,24 @@ impl Runner<'_> {
         rivals: &[&str],
         flags: &str,
     ) -> Result<Vec<Measurements>> {
+        Ok(saved::by_load(&self.reports(name, command, rivals, flags)?).iter().map(figures::of).collect())
+    }
+
+    /// Like [`Self::suite`], but returns the single runs.
+    pub(super) fn reports(
+        &self,
+        name: &str,
+        command: &str,
+        rivals: &[&str],
+        flags: &str,
+    ) -> Result<Vec<Report>> {
         let directory = self.results.join(name);
         let mut script = Command::new(self.checkout.root.join("perf/run.sh"));
         script.args((self.checkout.profile == "lto").then_some("--lto")).arg(command);
         script.args(rivals.iter().map(|rival| format!("--rival={rival}")));
         script.arg("--results").arg(&directory).arg(format!("--rounds={}", self.rounds));
         self.run(name, script.args(flags.split_whitespace()))?;
-        Ok(saved::by_load(&saved::read(&directory)?).iter().map(figures::of).collect())
+        saved::read(&directory)
     }
 
     /// Compares raftring with these rivals under one load.

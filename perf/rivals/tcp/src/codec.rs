@@ -1,9 +1,10 @@
 //! How a message is written behind its length.
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, bail};
 use bytes::{Buf as _, Bytes};
 use prost::Message as _;
 use raftring::raftpb::{Entry, Message, MessageType};
+use raftring_perf::ack_only::{Received, Wire, count_entries};
 
 /// The first byte of an append with its [`Position`]. No protobuf message begins with it.
 const APPEND: u8 = 0;
@@ -14,10 +15,15 @@ const NEXT_APPEND: u8 = 1;
 /// The first byte, and the commit index.
 const HEAD_BYTES: usize = 1 + 8;
 
+/// The length before a message.
+const LENGTH_BYTES_MAX: usize = 5;
+
 const POSITION_BYTES: usize = 5 * 8;
 
 /// The type, the term and the length of an entry.
 const ENTRY_HEAD_BYTES: usize = 1 + 8 + 4;
+
+const ENTRY_LENGTH_AT: usize = 1 + 8;
 
 const HAS_ROOM: &str = "a Vec has room for everything";
 
@@ -73,6 +79,18 @@ impl Position {
 }
 
 impl Codec {
+    /// Encodes messages for connections at any position. Returns the position at their end.
+    pub(crate) fn encode_shared(self, messages: &[Message]) -> (Bytes, Position) {
+        let size = |message: &Message| {
+            let entries = message.entries.iter().map(|entry| ENTRY_HEAD_BYTES + entry.data().len());
+            LENGTH_BYTES_MAX + HEAD_BYTES + entries.sum::<usize>()
+        };
+        let mut bytes = Vec::with_capacity(POSITION_BYTES + messages.iter().map(size).sum::<usize>());
+        let mut next = Position::default();
+        messages.iter().for_each(|message| self.encode(message, &mut bytes, &mut next));
+        (bytes.into(), next)
+    }
+
     #[inline]
     pub(crate) fn encode(self, message: &Message, out: &mut Vec<u8>, next: &mut Position) {
         if self == Self::FixedWidth && message.is(MessageType::MsgApp) && message.context.is_none() {
@@ -144,4 +162,41 @@ fn decode_append(message: &mut Message, mut body: &[u8], whole: &Bytes, next: &m
     }
     *next = position.behind(entries);
     Ok(())
+}
+
+/// [`Codec::FixedWidth`] for a follower that only acks.
+#[derive(Default)]
+pub(crate) struct FixedWidthWire {
+    /// The index at which the previous append has ended.
+    next: u64,
+}
+
+impl Wire for FixedWidthWire {
+    fn read(&mut self, bytes: &[u8], received: &mut Received, _: &mut Vec<u8>) -> Result<usize> {
+        let mut rest = bytes;
+        while let Some((mut body, behind)) = split_message(rest) {
+            let index = match body.try_get_u8()? {
+                APPEND => Position::decode(&mut body)?.index,
+                NEXT_APPEND => self.next,
+                _ => bail!("a follower got a message that is no append"),
+            };
+            let _commit = body.try_get_u64_le()?;
+            let entries = count_entries::<ENTRY_HEAD_BYTES, ENTRY_LENGTH_AT>(body)?;
+            received.append(index, entries);
+            self.next = index + entries;
+            rest = behind;
+        }
+        Ok(bytes.len() - rest.len())
+    }
+
+    fn write_ack(&self, ack: &Message, out: &mut Vec<u8>) -> Result<()> {
+        Ok(ack.encode_length_delimited(out)?)
+    }
+}
+
+/// Returns the first message without its length, and what follows it; `None` if it is cut.
+#[inline]
+pub(crate) fn split_message(mut bytes: &[u8]) -> Option<(&[u8], &[u8])> {
+    let length = prost::decode_length_delimiter(&mut bytes).ok()?;
+    bytes.split_at_checked(length)
 }

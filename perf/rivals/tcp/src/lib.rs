@@ -31,6 +31,8 @@ use anyhow::{Result, anyhow, ensure};
 use bytes::{Buf, Bytes, BytesMut};
 use raftring::raftpb::Message;
 use raftring::{Driver, Spin, Tls};
+use raftring_perf::ack_only::AckOnly;
+use raftring_perf::batch::Batch;
 use raftring_perf::floor::link::{self, Wait};
 use raftring_perf::follow::{Place, Stop};
 use raftring_perf::inbox::Inbox;
@@ -44,7 +46,7 @@ use raftring_perf::scratch::Scratch;
 use raftring_perf::{affinity, certificate, drive, rtt};
 use rustc_hash::FxHashMap;
 
-use crate::codec::{Codec, Position};
+use crate::codec::{Codec, FixedWidthWire, Position, split_message};
 pub use crate::outbox::Outbox;
 
 /// Every program that links this crate has the allocator of raftring-perf.
@@ -68,6 +70,8 @@ pub struct Tcp {
     pub has_tls: bool,
     /// Whether its idle threads can poll.
     pub can_spin: bool,
+    /// Whether its leader encodes a proposal once for all followers.
+    pub broadcasts: bool,
     /// How it encodes messages.
     pub codec: Codec,
     /// Serves what is on one core, on a thread that is pinned to it, until every connection is closed.
@@ -89,6 +93,8 @@ pub struct Share {
     pub is_saturated: bool,
     /// The leader writes each message when it sends it. That suits an engine that batches by itself.
     pub writes_at_once: bool,
+    /// The leader's connections share the bytes of proposals.
+    pub broadcasts: bool,
 }
 
 /// A member's end of the connection to another one.
@@ -120,15 +126,21 @@ impl Player for Tcp {
             self.name
         );
         ensure!(plan.leader_cores == 1, "{} has one leader core: leave --leader-cores out", self.name);
+        ensure!(
+            !plan.ack_only || self.codec == Codec::FixedWidth,
+            "{} has no followers that only ack: leave --ack-only out",
+            self.name
+        );
         let files = if plan.tls { Some(Scratch::new(&env::temp_dir())?) } else { None };
         let remotes = Remotes::connect(&plan.remote)?;
         let tls = files.as_ref().map(|files| certificate::make(files.path())).transpose()?;
         remotes.start(self.name, plan, 0, tls.as_ref().map(certificate::read).transpose()?)?;
         remotes.follow_meter(meter);
         let (poll_time, is_saturated) = (poll_time(plan.spin), plan.is_batched());
-        let share = |_| Share { tls: tls.clone(), poll_time, is_saturated, ..Share::default() };
+        let broadcasts = self.broadcasts;
+        let share = |_| Share { tls: tls.clone(), poll_time, is_saturated, broadcasts, ..Share::default() };
         let mut shares: Vec<Share> = plan.cores.iter().map(share).collect();
-        let leader = Arc::new(Member::new(0, plan, meter, self.codec));
+        let leader = Arc::new(Member { broadcasts, ..Member::new(0, plan, meter, self.codec) });
         let mut members = vec![Arc::clone(&leader)];
         let mut sockets = Vec::new();
         for (number, address) in (1..).zip(remotes.addresses()?) {
@@ -136,11 +148,17 @@ impl Player for Tcp {
             sockets.push(socket.try_clone()?);
             shares[plan.leaders_core(number)].ends.push(End::new(socket, &leader, number)?);
         }
+        let mut ack_only = AckOnly::new(plan);
         for number in (1..=plan.followers).filter(|_| remotes.is_empty()) {
-            let follower = Arc::new(Member::new(number, plan, meter, self.codec));
             let (near, far) = link::connect(Wait::Park)?;
-            sockets.extend([near.try_clone()?, far.try_clone()?]);
+            sockets.push(near.try_clone()?);
             shares[plan.leaders_core(number)].ends.push(End::new(near, &leader, number)?);
+            if plan.ack_only {
+                ack_only.add(number - 1, far, FixedWidthWire::default())?;
+                continue;
+            }
+            let follower = Arc::new(Member::new(number, plan, meter, self.codec));
+            sockets.push(far.try_clone()?);
             shares[plan.core_of(number)].ends.push(End::new(far, &follower, 0)?);
             members.push(follower);
         }
@@ -150,11 +168,12 @@ impl Player for Tcp {
             threads.push(thread::spawn(move || member.run_host()));
         }
         if plan.mode != Mode::Rtt {
-            let (mut load, leader) = (Load::new(plan, meter), Arc::clone(&leader));
+            let (load, leader) = (Load::new(plan, meter), Arc::clone(&leader));
+            let mut load = if broadcasts { load.broadcasting() } else { load };
             match plan.host {
                 Host::Core => shares[0].load = Some((load, leader)),
                 Host::Thread => threads.push(thread::spawn(move || {
-                    drive::on_thread(&mut load, |batch| leader.send(batch));
+                    drive::on_thread(&mut load, |batch| leader.send_turn(batch));
                     Ok(())
                 })),
             }
@@ -173,8 +192,9 @@ impl Player for Tcp {
             // A follower that is cut off never closes its side.
             sockets.iter().for_each(|socket| _ = socket.shutdown(Shutdown::Both));
         }
+        let stopped = ack_only.stop();
         let joined = join(threads);
-        finished.and(joined)
+        finished.and(stopped).and(joined)
     }
 
     fn follow(&self, run: &Run, place: Place) -> Result<Stop> {
@@ -233,6 +253,7 @@ impl End {
 pub struct Member {
     number: usize,
     mode: Mode,
+    codec: Codec,
     meter: Arc<Meter>,
     circles: rtt::Leader,
     /// The ids of the members that it sends to, in the order of a load.
@@ -247,6 +268,8 @@ pub struct Member {
     owns_received: bool,
     /// Only tuned TCP gathers each follower's messages from a batch.
     gathers: bool,
+    /// See [`Tcp::broadcasts`].
+    broadcasts: bool,
 }
 
 impl Member {
@@ -256,6 +279,7 @@ impl Member {
         Self {
             number,
             mode: plan.mode,
+            codec,
             meter: Arc::clone(meter),
             circles: rtt::Leader::new(plan, meter),
             outboxes: others.iter().map(|&id| (id, Arc::new(Outbox::new(codec)))).collect(),
@@ -264,7 +288,29 @@ impl Member {
             owns_sent: number == 0 && plan.send == Sending::Owned,
             owns_received: plan.receive == plan::Receive::Owned,
             gathers: codec == Codec::FixedWidth,
+            broadcasts: false,
         }
+    }
+
+    /// Sends what the load has made in a turn.
+    fn send_turn(&self, batch: &Batch) {
+        let mut send = |receivers: Option<&[u64]>, messages: &[Message]| match receivers {
+            Some(ids) if self.owns_sent => self.broadcast(ids, &Vec::from(messages)),
+            Some(ids) => self.broadcast(ids, messages),
+            None => self.send(messages),
+        };
+        let sent = match self.meter.raft() {
+            Some(raft) if self.broadcasts => raft.send_shared(&mut send),
+            Some(raft) => raft.send_copies(&mut send),
+            None => return send(batch.receivers(), batch),
+        };
+        sent.unwrap_or_else(|error| self.meter.fail(error));
+    }
+
+    /// Encodes messages once. They have the same `to` for all, so each follower must know its own id.
+    fn broadcast(&self, ids: &[u64], messages: &[Message]) {
+        let (piece, next) = self.codec.encode_shared(messages);
+        ids.iter().filter_map(|id| self.outboxes.get(id)).for_each(|outbox| outbox.push_shared(&piece, next));
     }
 
     /// Sends a batch, and keeps the order of the messages to each member.
@@ -301,8 +347,10 @@ impl Member {
         match (self.number, self.mode) {
             (0, _) => self.send_each(rtt::messages(&self.circles.process(messages))),
             (number, Mode::Push) => self.meter.processed(number - 1, messages),
-            (_, Mode::Rtt | Mode::Load) => {
-                rtt::answers(&self.meter, messages).for_each(|answer| self.send(&[answer]))
+            (number, Mode::Rtt | Mode::Load) => {
+                let from = Some(member_id(number));
+                rtt::answers(&self.meter, messages)
+                    .for_each(|answer| self.send(&[Message { from, ..answer }]));
             }
         }
     }
@@ -367,9 +415,7 @@ impl Incoming {
 /// The length of the messages at the front of `bytes` that are whole.
 fn whole_messages(bytes: &[u8]) -> usize {
     let mut rest = bytes;
-    while let Ok(length) = prost::decode_length_delimiter(rest) {
-        let message = rest.get(prost::length_delimiter_len(length)..);
-        let Some(behind) = message.and_then(|message| message.get(length..)) else { break };
+    while let Some((_, behind)) = split_message(rest) {
         rest = behind;
     }
     bytes.len() - rest.len()

@@ -56,7 +56,7 @@ pub fn serve(share: Share) -> Result<()> {
 pub async fn run_load(mut load: Load, leader: &Member) {
     let (woken, wake) = notify();
     load.meter().credits.wake_with(wake);
-    drive::on_core(&mut load, |batch| leader.send(batch), async || woken.notified().await).await;
+    drive::on_core(&mut load, |batch| leader.send_turn(batch), async || woken.notified().await).await;
 }
 
 async fn read(socket: impl AsyncRead + Unpin, incoming: Incoming) -> Result<()> {

@@ -1,14 +1,19 @@
 //! What a member has sent on one connection, until it is written.
 
 use std::borrow::Borrow;
-use std::io::Write;
+use std::io::{IoSlice, Write};
+use std::iter::once;
 use std::net::TcpStream;
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
+use bytes::Bytes;
 use raftring::raftpb::Message;
 use raftring_perf::credit::Wake;
 
 use crate::codec::{Codec, Position};
+
+/// Shorter pieces of a broadcast are copied.
+const REFERRED_BYTES_MIN: usize = 512;
 
 /// The encoded messages that wait for a connection.
 #[derive(Default)]
@@ -22,6 +27,9 @@ pub struct Outbox {
 #[derive(Default)]
 struct Waiting {
     bytes: Vec<u8>,
+    /// Pieces of broadcasts, which follow `bytes`.
+    shared: Vec<Bytes>,
+    shared_bytes: usize,
     next: Position,
     /// The writer has taken bytes, which an early write must not overtake.
     is_writing: bool,
@@ -60,6 +68,9 @@ impl Outbox {
     pub fn take(&self, bytes: &mut Vec<u8>) -> bool {
         bytes.clear();
         let mut waiting = self.lock();
+        if let Some(early) = self.early.get().filter(|_| !waiting.shared.is_empty()) {
+            waiting.write_to(&early.socket);
+        }
         std::mem::swap(bytes, &mut waiting.bytes);
         waiting.is_writing = !bytes.is_empty();
         waiting.is_writing
@@ -67,18 +78,38 @@ impl Outbox {
 
     /// Encodes messages behind those that wait, and wakes the writer if they are the first that it has to write.
     pub fn push(&self, messages: impl IntoIterator<Item = impl Borrow<Message>>) {
+        self.add(|waiting| {
+            waiting.copy_shared(0);
+            for message in messages {
+                self.codec.encode(message.borrow(), &mut waiting.bytes, &mut waiting.next);
+            }
+        });
+    }
+
+    /// Like [`Self::push`], for messages that were encoded once for many connections. They begin with their position, and end at `next`.
+    pub(crate) fn push_shared(&self, piece: &Bytes, next: Position) {
+        self.add(|waiting| {
+            waiting.next = next;
+            // Without the socket there are no vectored writes.
+            if waiting.shared.is_empty() && (piece.len() < REFERRED_BYTES_MIN || self.early.get().is_none()) {
+                waiting.bytes.extend_from_slice(piece);
+            } else {
+                waiting.shared.push(piece.clone());
+                waiting.shared_bytes += piece.len();
+            }
+        });
+    }
+
+    fn add(&self, add: impl FnOnce(&mut Waiting)) {
         let mut waiting = self.lock();
-        let Waiting { bytes, next, is_writing } = &mut *waiting;
-        let was_empty = bytes.is_empty();
-        for message in messages {
-            self.codec.encode(message.borrow(), bytes, next);
+        let was_empty = waiting.len() == 0;
+        add(&mut waiting);
+        if let Some(early) =
+            self.early.get().filter(|early| !waiting.is_writing && waiting.len() >= early.bytes_min)
+        {
+            waiting.write_to(&early.socket);
         }
-        if let Some(early) = self.early.get().filter(|early| !*is_writing && bytes.len() >= early.bytes_min) {
-            // The writer meets any error again.
-            let written = (&early.socket).write(bytes).unwrap_or(0);
-            bytes.drain(..written);
-        }
-        let are_first = was_empty && !bytes.is_empty();
+        let are_first = was_empty && waiting.len() > 0;
         drop(waiting);
         if let Some(wake) = self.wake.get().filter(|_| are_first) {
             wake();
@@ -87,5 +118,36 @@ impl Outbox {
 
     fn lock(&self) -> MutexGuard<'_, Waiting> {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Waiting {
+    const fn len(&self) -> usize {
+        self.bytes.len() + self.shared_bytes
+    }
+
+    /// Writes what the socket takes at once, and leaves the rest in `bytes`. The writer meets any error again.
+    fn write_to(&mut self, mut socket: &TcpStream) {
+        let written = if self.shared.is_empty() {
+            socket.write(&self.bytes)
+        } else {
+            let pieces = once(&self.bytes[..]).chain(self.shared.iter().map(|piece| &piece[..]));
+            socket.write_vectored(&Vec::from_iter(pieces.map(IoSlice::new)))
+        };
+        let written = written.unwrap_or(0);
+        let own = written.min(self.bytes.len());
+        self.bytes.drain(..own);
+        self.copy_shared(written - own);
+    }
+
+    /// Moves the shared pieces to `bytes`, without so many bytes at their front.
+    #[inline]
+    fn copy_shared(&mut self, mut written: usize) {
+        for piece in self.shared.drain(..) {
+            let skipped = written.min(piece.len());
+            self.bytes.extend_from_slice(&piece[skipped..]);
+            written -= skipped;
+        }
+        self.shared_bytes = 0;
     }
 }

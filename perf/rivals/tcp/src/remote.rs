@@ -12,7 +12,7 @@ use raftring_perf::certificate;
 use raftring_perf::floor::link;
 use raftring_perf::follow::{Place, Stop};
 use raftring_perf::inbox::Inbox;
-use raftring_perf::message::Messages;
+use raftring_perf::message::{Messages, member_id};
 use raftring_perf::plan::{Host, Receive};
 use raftring_perf::player::wait_until;
 use raftring_perf::remote::Run;
@@ -37,6 +37,8 @@ pub(crate) fn dial(address: SocketAddr) -> Result<TcpStream> {
 
 /// Answers a leader.
 struct Follower {
+    /// The appends of a broadcast do not name it.
+    id: u64,
     messages: Messages,
     outbox: Arc<Outbox>,
     /// What its own thread has to answer, if it has one.
@@ -51,7 +53,8 @@ impl Follower {
     }
 
     fn take(&self, messages: &[Message]) {
-        self.outbox.push(self.messages.answers(messages));
+        self.outbox
+            .push(self.messages.answers(messages).map(|answer| Message { from: Some(self.id), ..answer }));
         self.received.fetch_add(messages.len() as u64, Ordering::Relaxed);
     }
 }
@@ -68,11 +71,12 @@ pub(crate) fn follow(tcp: Tcp, run: &Run, place: Place) -> Result<Stop> {
     };
     let mut shares = Vec::from_iter(place.cores.iter().map(share));
     let mut followers = Vec::new();
-    for listener in &place.listeners {
+    for (number, listener) in (run.number..).zip(&place.listeners) {
         if place.leader.is_loopback() {
             link::stop_pacing(&listener.into());
         }
         let follower = Arc::new(Follower {
+            id: member_id(number),
             messages: Messages::of(0, run.entries_per_message),
             outbox: Arc::new(Outbox::new(tcp.codec)),
             inbox: (run.host == Host::Thread).then(Inbox::default),

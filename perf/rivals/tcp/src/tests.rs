@@ -3,10 +3,12 @@
 #[path = "../../../../tests/process/counting.rs"]
 mod counting;
 
+use std::io::Read;
 use std::time::Duration;
 
 use raftring::Spin;
 use raftring::raftpb::Entry;
+use raftring_perf::message::Messages;
 
 use self::counting::{Allocations, Counting, Role};
 use super::*;
@@ -38,6 +40,8 @@ fn allocations(send: Sending, receive: plan::Receive) -> [u64; 2] {
         leader_cores: 1,
         send,
         receive,
+        leader: plan::LeaderKind::Synthetic,
+        ack_only: false,
     };
     let meter = Arc::new(Meter::new(&plan));
     let [leader, follower] = [0, 1].map(|number| Member::new(number, &plan, &meter, Codec::Prost));
@@ -91,6 +95,35 @@ fn each_codec_returns_what_it_was_given() {
         }
         assert!(bytes.is_empty());
     }
+}
+
+#[test]
+fn shared_and_own_messages_keep_their_order_when_the_socket_is_full() {
+    let (near, mut far) = link::connect(Wait::Spin).expect("a connection");
+    let outbox = Outbox::new(Codec::FixedWidth);
+    outbox.write_early(near, usize::MAX);
+    let messages = Messages::of(100_000, 1);
+    let sent = Vec::from_iter((0..200).map(|number| messages.append(0, number)));
+    for (number, message) in sent.chunks(1).enumerate() {
+        if number == 2 {
+            outbox.push(message);
+        } else {
+            let (piece, next) = Codec::FixedWidth.encode_shared(message);
+            outbox.push_shared(&piece, next);
+        }
+    }
+    let (mut written, mut rest) = (Vec::new(), Vec::new());
+    outbox.take(&mut rest);
+    drop(outbox);
+    far.set_nonblocking(false).and_then(|()| far.read_to_end(&mut written)).expect("it is closed");
+    assert!(!written.is_empty());
+    let (mut bytes, mut next) = (Bytes::from([written, rest].concat()), Position::default());
+    for wanted in sent {
+        let mut message = Message::default();
+        Codec::FixedWidth.decode(&mut message, &mut bytes, &mut next).expect("a message");
+        assert!(message == wanted, "{:?} instead of {:?}", message.index, wanted.index);
+    }
+    assert!(bytes.is_empty());
 }
 
 #[test]

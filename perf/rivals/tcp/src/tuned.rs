@@ -1,4 +1,4 @@
-//! Connections on tokio with all the tuning that we know, beside [`Codec::FixedWidth`](crate::codec::Codec::FixedWidth).
+//! Connections on tokio with all the tuning that we know, beside [`Codec::FixedWidth`].
 //!
 //! - Below saturation the leader reads acks and proposals after every fifth write, and a follower writes its ack in the task that
 //!   has read the append. That order lowers the latency and costs rate, so a saturating load does without it.
@@ -6,6 +6,8 @@
 //! - With many connections, a thread reads all of them into one buffer, and a saturated leader writes before its messages leave the
 //!   cache. With few connections that costs rate.
 //! - The leader locks each outbox once for a batch. With [`Share::writes_at_once`] it also writes without waking a task.
+//!
+//! With TLS only the codec and the locking remain, and the connections are those of [`on_tokio`].
 
 mod shared_buffer;
 
@@ -22,8 +24,19 @@ use tokio::sync::{Mutex, Notify};
 use tokio::task::yield_now;
 
 use self::shared_buffer::SharedBuffer;
-use crate::on_tokio::{EVENT_INTERVAL, read_then, run_load, write_after};
-use crate::{End, Share};
+use crate::codec::Codec;
+use crate::on_tokio::{self, EVENT_INTERVAL, read_then, run_load, write_after};
+use crate::{End, Share, Tcp};
+
+/// The program `tcp-tuned`.
+pub const PLAYER: Tcp = Tcp {
+    name: "tcp-tuned",
+    has_tls: cfg!(feature = "rustls"),
+    can_spin: true,
+    broadcasts: false,
+    codec: Codec::FixedWidth,
+    serve,
+};
 
 const WRITES_PER_POLL: u64 = 5;
 
@@ -69,6 +82,9 @@ impl Poller {
 /// # Errors
 /// If a connection fails, or receives what is no message.
 pub fn serve(share: Share) -> Result<()> {
+    if share.tls.is_some() {
+        return on_tokio::serve(share);
+    }
     Builder::new_current_thread().event_interval(EVENT_INTERVAL).enable_io().build()?.block_on(async {
         let poller = Arc::<Poller>::default();
         if let Some(time) = share.poll_time.filter(|_| !share.is_saturated) {
@@ -82,6 +98,9 @@ pub fn serve(share: Share) -> Result<()> {
                 end.outbox.write_early(end.socket.try_clone()?, 0);
             } else if share.is_saturated && buffer.is_some() {
                 end.outbox.write_early(end.socket.try_clone()?, EARLY_WRITE_BYTES);
+            } else if share.broadcasts && end.is_leaders {
+                // The outbox needs the socket for its vectored writes.
+                end.outbox.write_early(end.socket.try_clone()?, usize::MAX);
             }
         }
         let exchange = |end| tokio::spawn(exchange(end, Arc::clone(&poller), writes.clone(), buffer.clone()));

@@ -5,8 +5,11 @@ use std::time::Instant;
 
 use raftring_perf::result_line::ResultLine;
 
-const PROGRAMS: [(&str, &str); 2] =
-    [("tcp-tuned", env!("CARGO_BIN_EXE_tcp-tuned")), ("tcp-tokio", env!("CARGO_BIN_EXE_tcp-tokio"))];
+const PROGRAMS: [(&str, &str); 3] = [
+    ("tcp-tuned", env!("CARGO_BIN_EXE_tcp-tuned")),
+    ("tcp-shared", env!("CARGO_BIN_EXE_tcp-shared")),
+    ("tcp-tokio", env!("CARGO_BIN_EXE_tcp-tokio")),
+];
 
 /// Runs all programs, until each has moved something: nothing flows while others have the processors, or before the
 /// handshakes of TLS are done. So each run is twice as long as the last one.
@@ -17,7 +20,7 @@ fn run(load: &str) {
 /// Like [`run`], and passes every run to `check`.
 fn run_and_check(load: &str, check: impl Fn(&Run)) {
     for (name, path) in
-        PROGRAMS.into_iter().filter(|(name, _)| *name == "tcp-tokio" || !load.contains("--tls"))
+        PROGRAMS.into_iter().filter(|(name, _)| *name != "tcp-tokio" || !load.contains("--ack-only"))
     {
         let runs = (0..10).map(|run| run_once(name, path, load, 200 << run));
         assert!(runs.inspect(&check).any(|run| run.result.msgs_per_s > 0.0), "{name} {load}: nothing flows");
@@ -45,7 +48,7 @@ fn run_once(name: &str, path: &str, load: &str, milliseconds: u32) -> Run {
     let result: ResultLine = line.parse().expect("a line as raftring-perf prints it");
     assert_eq!(result.implementation, name);
     assert!(
-        result.dropped == 0 || load.contains("--rate"),
+        result.dropped == 0 || load.contains("--rate") && !load.contains("--rate max"),
         "only a schedule leaves out what is late: {line}"
     );
     assert!(load.starts_with(&result.mode) && load.contains(&format!("--followers {}", result.followers)));
@@ -102,16 +105,40 @@ fn each_proposal_that_is_due_is_answered_or_counted_as_dropped() {
     run_and_check("load --followers 3 --rate 200 --burst 4 --host thread", keeps_rate);
 }
 
+/// A saturated run fails unless each follower gets each entry once and in order.
+#[test]
+fn each_leader_reaches_each_kind_of_followers() {
+    for leader in ["synthetic", "raft-rs"] {
+        for ack_only in [false, true] {
+            let flag = if ack_only { " --ack-only" } else { "" };
+            for shape in
+                ["--followers 3 --host thread", "--followers 30 --entry-size 5000 --entries-per-message 2"]
+            {
+                run_and_check(
+                    &format!("load --rate max --window 32 {shape} --leader {leader}{flag}"),
+                    |run| {
+                        assert_eq!(
+                            (run.result.leader.as_deref(), run.result.ack_only),
+                            (Some(leader), Some(ack_only))
+                        );
+                    },
+                );
+            }
+        }
+    }
+}
+
 #[test]
 fn a_flag_that_cannot_be_honoured_is_refused() {
-    let [(_, tuned), (_, tokio)] = PROGRAMS;
+    let [(_, tuned), _, (_, tokio)] = PROGRAMS;
     for (path, flag, cure) in [
         (tokio, "--spin=50us", "give --spin never"),
         (tokio, "--spin=adaptive", "give --spin never"),
         (tokio, "--driver=io_uring", "give --driver epoll"),
-        (tuned, "--tls", "leave --tls out"),
+        (tokio, "--ack-only", "leave --ack-only out"),
+        (tuned, "--driver=io_uring", "give --driver epoll"),
     ] {
-        let output = Command::new(path).args(["push", flag]).output().expect("it starts");
+        let output = Command::new(path).args(["load", flag]).output().expect("it starts");
         let errors = String::from_utf8_lossy(&output.stderr);
         assert!(!output.status.success() && errors.contains(cure), "{path} {flag}: {errors}");
     }
@@ -123,4 +150,5 @@ fn messages_arrive_over_tls() {
     run("push --followers 3 --tls");
     run("push --followers 1 --entry-size 1000000 --window 4 --tls");
     run("rtt --followers 16 --tls");
+    run("load --followers 3 --rate max --window 32 --leader raft-rs --tls");
 }

@@ -11,6 +11,7 @@ fn main() -> ExitCode {
         name: "tonic",
         has_tls: false,
         can_spin: false,
+        broadcasts: false,
         codec: Codec::Prost,
         serve: raftring_perf_tonic::serve,
     })

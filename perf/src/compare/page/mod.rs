@@ -59,6 +59,7 @@ pub fn run(args: &ReportArgs) -> Result<()> {
     write(&reports, args.title.as_deref(), &args.output)?;
     let mut out = Output::beside(Some(&args.output));
     saved::missing_runs(&reports).iter().try_for_each(|line| writeln!(out, "{line}"))?;
+    saved::mixed_meters(&reports).iter().try_for_each(|line| writeln!(out, "{line}"))?;
     print_place(&mut out, &args.output)?;
     out.end()
 }
@@ -100,6 +101,7 @@ fn render(reports: &[Report], title: &str) -> String {
     let origin = origin.chain(rivals::notes(reports.iter().map(Report::program)));
     page += &format!("<p>{}</p>\n", origin.map(|line| escape(&line)).collect::<Vec<_>>().join("<br>"));
     page += &warnings(&saved::missing_runs(reports));
+    page += &warnings(saved::mixed_meters(reports).as_slice());
     if let Some(summary) = Summary::of_saved(reports) {
         page += &summary::render(&summary, &names);
         page += "<h2>All loads</h2>\n";

@@ -11,6 +11,7 @@ fn main() -> ExitCode {
         name: "tcp-tokio",
         has_tls: cfg!(feature = "rustls"),
         can_spin: false,
+        broadcasts: false,
         codec: Codec::Prost,
         serve: on_tokio::serve,
     })

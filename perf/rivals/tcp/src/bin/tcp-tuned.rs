@@ -3,15 +3,8 @@
 use std::process::ExitCode;
 
 use raftring_perf::rival;
-use raftring_perf_tcp::codec::Codec;
-use raftring_perf_tcp::{Tcp, tuned};
+use raftring_perf_tcp::tuned;
 
 fn main() -> ExitCode {
-    rival::main(&Tcp {
-        name: "tcp-tuned",
-        has_tls: false,
-        can_spin: true,
-        codec: Codec::FixedWidth,
-        serve: tuned::serve,
-    })
+    rival::main(&tuned::PLAYER)
 }
