@@ -9,6 +9,7 @@
 mod budget;
 mod chain;
 mod pool;
+mod prefetch;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -17,6 +18,7 @@ pub(crate) use budget::{NoRoom, POSTED, STREAMED, Share};
 pub use chain::Chain;
 pub(crate) use chain::{Mark, Piece};
 pub use pool::{BLOCK_BYTES, Block, Pool, PoolStats};
+pub(crate) use prefetch::prefetch;
 
 /// Drops a value whose payloads belong to the application, and catches a panic in their destructors so that
 /// the caller can continue. The panic's message is still printed.

@@ -101,21 +101,16 @@ fn extend(append: &mut Message, progress: &mut Progress, entries: &[Entry]) -> b
 /// Gives each follower that was sent all entries up to `index` a deferred append with the rest of the log.
 fn begin_deferred<T: Storage>(raft: &mut Raft<T>, index: u64, log_term: u64) {
     let last = raft.raft_log.last_index();
-    let mut append = Message {
-        from: raft.id,
-        term: raft.term,
-        log_term,
-        index,
-        commit: raft.raft_log.committed,
-        ..Message::default()
-    };
-    append.set_msg_type(MessageType::MsgAppend);
-    defer(&mut append, last);
+    let (from, term, commit) = (raft.id, raft.term, raft.raft_log.committed);
     let mut waiting = mem::take(&mut raft.msgs);
+    waiting.reserve(raft.prs().iter().len());
     for (&to, progress) in raft.mut_prs().iter_mut() {
         if may_defer(progress) && progress.next_idx == index + 1 && !progress.is_paused() {
             progress.update_state(last);
-            waiting.push(Message { to, ..append.clone() });
+            let append =
+                waiting.push_mut(Message { to, from, term, log_term, index, commit, ..Message::default() });
+            append.set_msg_type(MessageType::MsgAppend);
+            defer(append, last);
         }
     }
     raft.msgs = waiting;

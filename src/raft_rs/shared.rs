@@ -12,7 +12,6 @@ use std::mem;
 
 use ::raft::eraftpb::{Message, MessageType};
 use ::raft::{GetEntriesContext, INVALID_INDEX, Progress, ProgressState, Raft, RawNode, Storage};
-use rustc_hash::FxHashMap;
 
 use super::codec::message_type;
 
@@ -20,7 +19,7 @@ use super::codec::message_type;
 /// resets it at each change of state.
 const MAY_DEFER: u64 = u64::MAX;
 
-/// Appends that several followers get.
+/// Appends that one or more followers get.
 #[derive(Debug)]
 pub struct SharedAppends {
     /// The followers.
@@ -53,8 +52,8 @@ pub(super) const fn defer(append: &mut Message, last: u64) {
     append.reject_hint = last;
 }
 
-/// Removes the appends that several followers get from the messages of a `Ready`, and returns them. All appends have their entries
-/// afterwards, and those to one follower keep their order.
+/// If the messages of a `Ready` have a deferred append, removes all appends, and returns them with their entries. Send them in that
+/// order.
 pub fn take_shared<T: Storage>(node: &mut RawNode<T>, messages: &mut Vec<Message>) -> Vec<SharedAppends> {
     let mut has_deferred = false;
     for append in messages.iter().filter(|message| is_append(message)) {
@@ -69,39 +68,34 @@ pub fn take_shared<T: Storage>(node: &mut RawNode<T>, messages: &mut Vec<Message
     if !has_deferred {
         return Vec::new();
     }
-    let mut groups = group_by_appends(messages.extract_if(.., |message| is_append(message)).collect());
-    for group in &mut groups {
-        let before = group.appends.len();
-        group.appends.retain_mut(|append| complete(&node.raft, append));
-        if group.appends.len() < before {
-            group.to.iter().for_each(|id| node.report_unreachable(*id));
+    let mut all: Vec<SharedAppends> = Vec::new();
+    for (to, mut append) in take_equal_appends(messages) {
+        if !complete(&node.raft, &mut append) {
+            to.iter().for_each(|id| node.report_unreachable(*id));
+        } else if let Some(last) = all.last_mut().filter(|last| last.to == to) {
+            last.appends.push(append);
+        } else {
+            all.push(SharedAppends { to, appends: vec![append] });
         }
     }
-    for SharedAppends { to, appends } in groups.extract_if(.., |group| group.to.len() == 1) {
-        messages.extend(appends.into_iter().map(|append| Message { to: to[0], ..append }));
-    }
-    groups
+    all
 }
 
-/// Joins the followers that get equal appends.
-fn group_by_appends(mut appends: Vec<Message>) -> Vec<SharedAppends> {
-    appends.sort_by_cached_key(|append| append.to);
-    let mut groups: Vec<SharedAppends> = Vec::new();
-    // Equal lists have equal keys, so each list is compared with one other.
-    let mut by_key = FxHashMap::default();
-    for own in appends.chunk_by_mut(|one, next| one.to == next.to) {
-        let to = own[0].to;
-        own.iter_mut().for_each(|append| append.to = 0);
-        let key = (own.len(), own[0].index, own[0].commit);
-        match by_key.get(&key).map(|&at: &usize| &mut groups[at]).filter(|group| group.appends == own) {
-            Some(group) => group.to.push(to),
-            None => {
-                by_key.insert(key, groups.len());
-                groups.push(SharedAppends { to: vec![to], appends: own.iter_mut().map(mem::take).collect() });
-            }
+/// Removes the appends. Returns one for each row of equal ones, with its receivers.
+fn take_equal_appends(messages: &mut Vec<Message>) -> Vec<(Vec<u64>, Message)> {
+    let mut rows: Vec<(Vec<u64>, Message)> = Vec::new();
+    messages.retain_mut(|message| {
+        if !is_append(message) {
+            return true;
         }
-    }
-    groups
+        let to = mem::take(&mut message.to);
+        match rows.last_mut().filter(|(_, append)| append == message) {
+            Some((receivers, _)) => receivers.push(to),
+            None => rows.push((vec![to], mem::take(message))),
+        }
+        false
+    });
+    rows
 }
 
 /// Gives a deferred append its entries. Returns false if the log has lost them to a later leader or to a compaction.

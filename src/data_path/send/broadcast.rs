@@ -24,7 +24,7 @@ struct Part<'m> {
 impl SendCall<'_> {
     pub(crate) fn broadcast(
         mut self,
-        to: impl ExactSizeIterator<Item = MemberId>,
+        to: &mut dyn ExactSizeIterator<Item = MemberId>,
         messages: &[Message],
     ) -> Sent {
         if messages.is_empty() {

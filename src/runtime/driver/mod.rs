@@ -12,7 +12,7 @@ use monoio::{FusionRuntime, IoUringDriver, LegacyDriver, RuntimeBuilder};
 pub(crate) use ring::{ENTRIES_MAX, ENTRIES_MIN, check, is_out_of_memory, until_released};
 pub(crate) use socket::{SLICES_MAX, Socket, SocketView};
 pub(crate) use stream::{Descriptor, Stream};
-pub(crate) use sys::{block_sigpipe, count_preemptions, prefetch};
+pub(crate) use sys::{block_sigpipe, count_preemptions};
 
 use crate::error::StartError;
 

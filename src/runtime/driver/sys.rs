@@ -1,22 +1,9 @@
-//! Direct system calls of cores and sending threads, and a hint to the processor.
+//! Direct system calls of cores and sending threads.
 #![allow(unsafe_code, reason = "direct system calls")]
 
 use std::io;
 
 use io_uring::{IoUring, opcode};
-
-/// Begins to load a byte's cache line, and does not wait for it. It does nothing on other processors than x86-64.
-#[inline]
-pub(crate) fn prefetch(byte: &u8) {
-    #[cfg(target_arch = "x86_64")]
-    // SAFETY: every x86-64 processor has SSE, and a prefetch changes no memory.
-    unsafe {
-        use std::arch::x86_64::{_MM_HINT_T0, _mm_prefetch};
-        _mm_prefetch::<_MM_HINT_T0>(std::ptr::from_ref(byte).cast());
-    }
-    #[cfg(not(target_arch = "x86_64"))]
-    let _ = byte;
-}
 
 /// Checks that a ring can complete an operation: it may be refused at its first use (by seccomp), and monoio would
 /// wait forever. DEFER_TASKRUN, which cores do not use, is there since Linux 6.1, the oldest supported kernel.

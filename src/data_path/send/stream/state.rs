@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use super::Remaining;
 use super::meter::{Meter, Meters};
-use crate::buf::{Chain, Pool, drop_catching_panics};
+use crate::buf::{Chain, Pool, drop_catching_panics, prefetch};
 use crate::data_path::send::account::Account;
 use crate::data_path::send::drop_policy::drain;
 use crate::net::stream_socket::{StreamSocket, fits_direct_send};
@@ -21,7 +21,6 @@ use crate::proto::stream::{FLUSH_BYTES, StreamFormat, StreamWriter, StreamWriter
 use crate::raftpb::ClassCounts;
 use crate::rules::Rule;
 use crate::runtime::clock;
-use crate::runtime::driver::prefetch;
 use crate::sync::SendQueue;
 
 /// The memory of a burst is freed after this many ticks. Not sooner, because the next burst may follow at once.

@@ -7,6 +7,7 @@ use super::{
     GREETING_BYTES_MAX, GROUP_BYTES, HAS_DATA, HEAD_BYTES, HEARTBEAT, IS_BULK, MESSAGE, OPAQUE, RUN,
     RUN_BYTES, RUN_MESSAGE_BYTES, SKIPPED, integers, size_at,
 };
+use crate::buf::prefetch;
 use crate::id::{GroupId, MemberId};
 use crate::proto::backpressure::credit;
 use crate::proto::codec::append::AppendHead;
@@ -264,6 +265,7 @@ impl LinkDecoder {
                 self.inside = Inside::Run(left, head);
                 break;
             }
+            prefetch_later_part(front, unit);
             let [numbers] = integers(front);
             let behind = i64::from((numbers >> 32) as i32);
             head.commit = head.index.wrapping_sub(behind as u64);
@@ -296,6 +298,7 @@ impl LinkDecoder {
                 // The exact number, if all entries have the same size.
                 entries.reserve_exact(append.left.min(front.len()) / unit);
             }
+            prefetch_later_part(front, unit);
             let [head, term] = integers(front);
             let [.., r#type, flags, _, _] = head.to_le_bytes();
             let start = step.done.consumed;
@@ -330,5 +333,15 @@ fn next_part(kind: u8, head: usize, left: usize, front: &[u8]) -> Result<usize, 
     match left.checked_sub(head) {
         Some(room) if data <= room => Ok(head + data),
         _ => Err(DecodeError::InvalidLinkFrame(kind)),
+    }
+}
+
+/// Each size says where the next one is, so the decoder would wait for one cache miss after another. A core with many connections
+/// has read all of them before it decodes. Later parts usually have the size of this one.
+#[inline(always)]
+fn prefetch_later_part(front: &[u8], unit: usize) {
+    const PARTS_AHEAD: usize = 12;
+    if let Some(byte) = front.get(unit * PARTS_AHEAD) {
+        prefetch(byte);
     }
 }
