@@ -53,7 +53,7 @@ long_steps() {
 }
 
 release_steps() {
-    run unpublished benchmarks fuzz_targets musl go other_features packages dependents latest_openraft
+    run unpublished benchmarks fuzz_targets musl go aeron zeromq other_features packages dependents latest_openraft
     run models simulations exhaustive heavy_tests etcd deployment supervisors redis_clients
 }
 

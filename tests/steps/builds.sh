@@ -88,6 +88,35 @@ step_go() {
     done
 }
 
+step_aeron() {
+    if ! command -v mvn >/dev/null || ! javac --release 25 --version >/dev/null 2>&1; then
+        skip "the baseline Aeron: JDK 25 or Maven is not installed"
+        return
+    fi
+    step "build of the baseline Aeron" perf/rivals/aeron/build.sh "$target/debug/aeron" || return
+    step "the baseline Aeron" perf/rivals/aeron/test.sh "$target/debug/aeron"
+}
+
+# Only in its directory does cargo link the installed libzmq.
+test_zeromq() (
+    cd perf/rivals/zeromq &&
+        cargo clippy --locked --features libzmq --all-targets -- -D warnings &&
+        cargo test --locked --features libzmq
+)
+
+has_libzmq() {
+    echo '#include <zmq.h>' | cc -E - >/dev/null 2>&1
+}
+
+step_zeromq() {
+    has_libzmq || install libzmq3-dev
+    if ! has_libzmq; then
+        skip "the baseline ZeroMQ: no libzmq (Debian: apt-get install libzmq3-dev)"
+        return
+    fi
+    step "the baseline ZeroMQ" test_zeromq
+}
+
 # Static programs take musl.
 step_musl() {
     local musl=${host%-gnu}-musl
