@@ -67,12 +67,7 @@ fn append(index: u64, sizes: &[usize]) -> Message {
         index: Some(index),
         data: Some(vec![index as u8; size].into()),
     };
-    Message {
-        to: None,
-        index: Some(index),
-        entries: (index + 1..).zip(sizes).map(entry).collect(),
-        ..app(index, 1)
-    }
+    Message { to: None, entries: (index + 1..).zip(sizes).map(entry).collect(), ..app(index + 1, 1) }
 }
 
 /// Runs, appends that are copied or referenced, appends that span blocks, and appends that are protobuf.

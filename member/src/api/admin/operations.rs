@@ -226,7 +226,9 @@ impl Operations {
         let call =
             Call::read(&order).ok_or_else(|| rejection(400, "this release does not know that call"))?;
         if let Some(earlier) = open.get(id) {
-            return if earlier.call == call {
+            return if earlier.questions.is_none() {
+                Err(missing())
+            } else if earlier.call == call {
                 Ok(())
             } else {
                 Err(rejection(409, "another call has this id"))
