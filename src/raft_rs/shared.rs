@@ -12,6 +12,7 @@ use std::mem;
 
 use ::raft::eraftpb::{Message, MessageType};
 use ::raft::{GetEntriesContext, INVALID_INDEX, Progress, ProgressState, Raft, RawNode, Storage};
+use rustc_hash::{FxBuildHasher, FxHashSet};
 
 use super::codec::message_type;
 
@@ -69,7 +70,8 @@ pub fn take_shared<T: Storage>(node: &mut RawNode<T>, messages: &mut Vec<Message
         return Vec::new();
     }
     let mut all: Vec<SharedAppends> = Vec::new();
-    for (to, mut append) in take_equal_appends(messages) {
+    let members = node.raft.prs().iter().len();
+    for (to, mut append) in take_equal_appends(messages, members) {
         if !complete(&node.raft, &mut append) {
             to.iter().for_each(|id| node.report_unreachable(*id));
         } else if let Some(last) = all.last_mut().filter(|last| last.to == to) {
@@ -81,17 +83,23 @@ pub fn take_shared<T: Storage>(node: &mut RawNode<T>, messages: &mut Vec<Message
     all
 }
 
-/// Removes the appends. Returns one for each row of equal ones, with its receivers.
-fn take_equal_appends(messages: &mut Vec<Message>) -> Vec<(Vec<u64>, Message)> {
+/// Removes the appends. Returns one for each row of equal ones, with its receivers. A row has no receiver twice, so that joining
+/// two rows keeps the order of each follower's appends.
+fn take_equal_appends(messages: &mut Vec<Message>, members: usize) -> Vec<(Vec<u64>, Message)> {
     let mut rows: Vec<(Vec<u64>, Message)> = Vec::new();
+    let mut in_row = FxHashSet::with_capacity_and_hasher(members, FxBuildHasher);
     messages.retain_mut(|message| {
         if !is_append(message) {
             return true;
         }
         let to = mem::take(&mut message.to);
-        match rows.last_mut().filter(|(_, append)| append == message) {
-            Some((receivers, _)) => receivers.push(to),
-            None => rows.push((vec![to], mem::take(message))),
+        match rows.last_mut() {
+            Some((receivers, append)) if append == message && in_row.insert(to) => receivers.push(to),
+            _ => {
+                rows.push((vec![to], mem::take(message)));
+                in_row.clear();
+                in_row.insert(to);
+            }
         }
         false
     });
