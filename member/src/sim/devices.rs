@@ -110,16 +110,26 @@ impl Devices {
     }
 }
 
-impl Network for Io {
-    fn send(&mut self, raft: &mut RawNode<Log>, mut messages: Vec<Message>) {
-        let mut copies = Vec::new();
-        for shared in take_shared(raft, &mut messages) {
-            for &to in &shared.to {
-                copies.extend(shared.appends.iter().map(|append| Message { to, ..append.clone() }));
-            }
+/// Returns what the receivers get from `raft_rs::send`.
+fn with_shared_appends(raft: &mut RawNode<Log>, mut messages: Vec<Message>) -> Vec<Message> {
+    for shared in take_shared(raft, &mut messages) {
+        for &to in &shared.to {
+            messages.extend(shared.appends.iter().map(|append| Message { to, ..append.clone() }));
         }
+    }
+    messages
+}
+
+impl Network for Io {
+    fn send(&mut self, raft: &mut RawNode<Log>, messages: Vec<Message>) {
+        let way = |message: &Message| (message.to, message.get_msg_type());
+        let ways = Vec::from_iter(messages.iter().map(way));
+        let mut messages = VecDeque::from(with_shared_appends(raft, messages));
         let mut devices = self.0.borrow_mut();
-        for message in copies.into_iter().chain(messages) {
+        // The messages leave in the order of raft-rs, so that sharing an append does not change the run of a seed.
+        for wanted in ways {
+            let at = messages.iter().position(|message| way(message) == wanted);
+            let Some(message) = at.and_then(|at| messages.remove(at)) else { continue };
             let is_snapshot = message.get_msg_type() == MessageType::MsgSnapshot;
             let name = is_snapshot.then(|| snapshot_file::name(message.get_snapshot().get_metadata().index));
             let file = name.and_then(|name| devices.dir.read(&name));

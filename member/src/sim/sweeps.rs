@@ -12,8 +12,12 @@ use crate::test_support::seeds;
 /// A few rules are noticed by only one seed in several hundred.
 const SEARCHED_SEEDS: u64 = 3_000;
 
-/// This many seeds use every part of a member.
+/// A sweep of at least this many seeds must use every part of a member.
 const SEEDS_FOR_ALL_PARTS: usize = 40;
+
+/// Any change of the member gives each seed another run. So such a sweep goes on, for at most this many seeds, until it has used the
+/// rare parts.
+const FURTHER_SEEDS_MAX: usize = 200;
 
 /// A sweep stops after this many seeds have failed.
 const FAILURES_MAX: usize = 5;
@@ -84,9 +88,20 @@ pub(super) fn assert_each_seed_passes(run: Run) -> Counts {
 
 /// All selected seeds must pass. Together they must raise every counter, apart from those that this kind of member lacks.
 pub(super) fn assert_seeds_pass(run: Run, lacked_counters: &[&str]) {
-    let mut unused = assert_each_seed_passes(run).zeros();
-    unused.retain(|name| !lacked_counters.contains(&name.as_str()));
-    assert!(seeds().count() < SEEDS_FOR_ALL_PARTS || unused.is_empty(), "no seed has counted {unused:?}");
+    let mut counts = assert_each_seed_passes(run);
+    if seeds().count() < SEEDS_FOR_ALL_PARTS {
+        return;
+    }
+    let mut further = (seeds().end..).take(FURTHER_SEEDS_MAX);
+    loop {
+        let mut unused = counts.zeros();
+        unused.retain(|name| !lacked_counters.contains(&name.as_str()));
+        if unused.is_empty() {
+            return;
+        }
+        let seed = further.next().unwrap_or_else(|| panic!("no seed has counted {unused:?}"));
+        assert_eq!(run(seed, &mut counts), Ok(()), "seed {seed}");
+    }
 }
 
 pub(super) fn assert_repeats(run: Run) {
