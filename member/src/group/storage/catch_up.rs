@@ -166,8 +166,12 @@ fn after_snapshot(state: &RaftState) -> impl Iterator<Item = u64> {
     followers(state).map(|(id, _)| id).filter(|id| state.contacts.contact(*id).follows_snapshot)
 }
 
+/// A follower has caught up when it is recent, and was sent all committed entries. The next leader may have dropped even the last of them.
 pub(crate) fn note_caught_up(state: &mut RaftState) {
-    let has_caught_up = |id: &u64| state.has_applied(*id, state.indexes_ago(ELECTION_TICKS).committed);
+    let raft = &state.raft.raft;
+    let was_sent_all = |id| raft.prs().get(id).is_some_and(|it| it.next_idx > raft.raft_log.committed);
+    let has_caught_up =
+        |id: &u64| was_sent_all(*id) && state.has_applied(*id, state.indexes_ago(ELECTION_TICKS).committed);
     for id in Vec::from_iter(after_snapshot(state).filter(has_caught_up)) {
         state.contacts.note_caught_up(id);
     }
