@@ -21,8 +21,14 @@ async fn pair(scheme: &str, adjust: impl Fn(&mut Config)) -> [Node; 2] {
     connect(scheme, &one.0, &two.0);
     let mut nodes = [one, two];
     for (_, inputs) in &mut nodes {
-        for _ in 0..2 {
-            assert!(matches!(receive(inputs).await, Input::Connected { .. }));
+        let mut links = 0;
+        while links < 2 {
+            match receive(inputs).await {
+                Input::Connected { .. } => links += 1,
+                // The first node may dial before the second has added it.
+                Input::Unreachable { .. } => {}
+                other => panic!("{other:?}"),
+            }
         }
     }
     nodes
