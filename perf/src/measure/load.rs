@@ -12,6 +12,8 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use raftring::Spin;
+
 use crate::measure::batch::Batch;
 use crate::measure::meter::Meter;
 use crate::measure::plan::{PROPOSALS_PER_CALL, Pace, Plan};
@@ -82,6 +84,7 @@ pub struct Load {
     /// The CPUs of the plan without the leader's.
     other_cpus: Vec<usize>,
     schedule: Option<Schedule>,
+    always_polls: bool,
     /// With `load`, this makes the messages.
     proposer: Option<Proposer>,
     bursts: u64,
@@ -107,6 +110,7 @@ impl Load {
             in_flight_max: plan.in_flight_max() as u64,
             other_cpus: plan.cores[plan.leader_cores..].to_vec(),
             schedule,
+            always_polls: matches!(plan.spin, Spin::Always(_)),
             proposer: schedule.and_then(|schedule| Proposer::new(plan, meter, schedule)),
             bursts: 0,
             next: vec![0; plan.followers],
@@ -146,6 +150,11 @@ impl Load {
     #[must_use]
     pub fn is_open_loop(&self) -> bool {
         self.proposer.is_some()
+    }
+
+    /// True if the leader busy-polls whatever the pauses are.
+    pub(super) const fn always_polls(&self) -> bool {
+        self.always_polls
     }
 
     /// The CPUs of the plan without the leader's.

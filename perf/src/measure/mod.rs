@@ -14,6 +14,7 @@
 //! (`rivals/go-rafthttp`). [`floor`] measures plain sockets as a baseline.
 
 pub mod ack_only;
+mod alarm;
 pub mod batch;
 pub mod causes;
 pub mod certificate;
