@@ -29,7 +29,7 @@ const RING_ENTRIES: u32 = 1024;
 
 /// Longer than a wake-up takes, so that two cores that exchange messages both detect that busy polling pays
 /// off.
-const SPIN_DEFAULT: Duration = Duration::from_micros(50);
+pub(crate) const SPIN_DEFAULT: Duration = Duration::from_micros(50);
 
 /// Linux limits thread names to 15 bytes, of which a dash and the number take up to four.
 const NAME_BYTES_MAX: usize = 11;

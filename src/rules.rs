@@ -26,6 +26,8 @@ pub enum Rule {
     EngineWritesWhenDrained,
     /// A core writes the first batch of its turn at once.
     FirstOfTurnLeavesAtOnce,
+    /// It does the same with the first batch that answers a read.
+    AnswerLeavesAtOnce,
     /// A core writes its other batches at the end of its turn.
     CoreWritesAtEndOfTurn,
     /// A thread that encodes without a pause gathers its appends.

@@ -173,7 +173,29 @@ impl Peers {
         let table = &self.transport.shared.peers;
         let published = table.published();
         let peer = table.find(&published, to.into()).ok_or(SendError::UnknownPeer)?;
-        self.send_to(&peer, priority.into(), &mut bytes.into(), false)
+        self.send_to(&peer, priority.into(), &[bytes.into()], false).1
+    }
+
+    /// Like [`Peers::try_send`] for each message in turn, but cheaper in a flood of small ones: the peer is looked up and locked once.
+    /// The messages that are sent leave the list, and each arrives as an [`Input::Message`](crate::Input::Message).
+    ///
+    /// # Errors
+    /// Why the first message that stays in the list is not sent. No later one is sent either.
+    pub fn try_send_many(
+        &self,
+        to: impl Into<MemberId>,
+        priority: Priority,
+        messages: &mut Vec<Bytes>,
+    ) -> Result<(), SendError> {
+        if messages.is_empty() {
+            return Ok(());
+        }
+        let table = &self.transport.shared.peers;
+        let published = table.published();
+        let peer = table.find(&published, to.into()).ok_or(SendError::UnknownPeer)?;
+        let (sent, result) = self.send_to(&peer, priority.into(), messages, false);
+        messages.drain(..sent);
+        result
     }
 
     /// Like [`Peers::try_send`], but waits while the queue is full. It works on any runtime. If the future is dropped, the message
@@ -190,14 +212,14 @@ impl Peers {
         bytes: impl Into<Bytes>,
     ) -> Result<(), SendError> {
         let to = to.into();
-        let bytes = bytes.into();
+        let messages = [bytes.into()];
         spend_budget().await;
         loop {
             let room = {
                 let table = &self.transport.shared.peers;
                 let published = table.published();
                 let peer = table.find(&published, to).ok_or(SendError::UnknownPeer)?;
-                match self.send_to(&peer, priority.into(), &mut bytes.clone(), true) {
+                match self.send_to(&peer, priority.into(), &messages, true).1 {
                     Err(SendError::Full) => UntilUp::room(&peer, priority.into()),
                     result => return result,
                 }
@@ -207,22 +229,24 @@ impl Peers {
         }
     }
 
-    /// With `retries` the caller sends the message again if the queue is full.
+    /// Returns how many messages were sent. With `retries` the caller sends the next one again if the queue is full.
     fn send_to(
         &self,
         peer: &Arc<PeerShared>,
         kind: StreamKind,
-        bytes: &mut Bytes,
+        messages: &[Bytes],
         retries: bool,
-    ) -> Result<(), SendError> {
+    ) -> (usize, Result<(), SendError>) {
         let call = SendCall::of_engine(&self.transport.shared).that_retries(retries);
-        let result = send_result(call.send_frame(peer, (kind, bytes)), peer, kind);
-        match result {
-            Ok(()) if peer.sender(kind).mark_unflushed() => self.list(peer, kind),
-            Err(SendError::Full) => self.transport.shared.ask_for_room(peer, kind),
-            _ => {}
+        let (sent, result) = call.send_bytes(peer, kind, messages);
+        let result = send_result(result, peer, kind);
+        if sent > 0 && peer.sender(kind).mark_unflushed() {
+            self.list(peer, kind);
         }
-        result
+        if result == Err(SendError::Full) {
+            self.transport.shared.ask_for_room(peer, kind);
+        }
+        (sent, result)
     }
 
     fn list(&self, peer: &Arc<PeerShared>, kind: StreamKind) {

@@ -7,6 +7,7 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::sync::mpsc::{RecvTimeoutError, TryRecvError};
 use std::task::{Wake, Waker};
+use std::thread;
 use std::time::{Duration, Instant};
 
 use rustix::event::epoll::{self, EventFlags};
@@ -16,8 +17,10 @@ use super::links::NO_LINK;
 use super::ready::ReadyInputs;
 use super::{Input, InputSender, Peers};
 use crate::config::Config;
+use crate::cores::SPIN_DEFAULT;
 use crate::error::StartError;
 use crate::runtime::clock;
+use crate::sync::{Spin, SpinPolicy};
 
 /// A longer wait is made in parts, so that no kernel refuses its timeout.
 const WAIT_MAX: Duration = Duration::from_secs(3_600);
@@ -26,6 +29,8 @@ const WAIT_MAX: Duration = Duration::from_secs(3_600);
 ///
 /// The thread reads its connections inside [`Inputs::recv`], and writes there what it has sent with [`Peers`]. It may block
 /// between two calls for any time: nothing is lost, and no connection closes. Dropping this stops the transport.
+///
+/// While input comes often, the thread [polls](crate::manual::runtime#polling) for up to 50 µs before it sleeps.
 ///
 /// ```no_run
 /// use std::sync::mpsc::RecvTimeoutError;
@@ -54,6 +59,7 @@ pub struct Inputs<T = ()> {
     pub(crate) ready: ReadyInputs<T>,
     /// The last call has timed out.
     has_timed_out: bool,
+    spin_policy: SpinPolicy,
 }
 
 /// Wakes a thread in its epoll. Each write is an edge for the epoll, so the counter is never read.
@@ -86,7 +92,8 @@ impl<T: Send + 'static> Inputs<T> {
     pub(crate) fn new(ready: ReadyInputs<T>) -> Result<(Peers, Self), StartError> {
         let waker = EventFdWaker::new(&ready.links.epoll).map_err(StartError::System)?;
         ready.set_waker(Waker::from(Arc::new(waker)));
-        Ok((ready.peers.clone(), Self { ready, has_timed_out: false }))
+        let spin_policy = SpinPolicy::new(Spin::Adaptive(SPIN_DEFAULT), clock::now());
+        Ok((ready.peers.clone(), Self { ready, has_timed_out: false, spin_policy }))
     }
 }
 
@@ -144,22 +151,47 @@ impl<T> Inputs<T> {
     /// Returns true when an input is ready or the transport has stopped, and false at the deadline.
     fn wait_until(&mut self, deadline: Option<Instant>) -> bool {
         let mut now = clock::now();
-        loop {
+        let mut is_idle = false;
+        let has_input = loop {
             let is_late = deadline.is_some_and(|at| now >= at);
             if is_late && !mem::replace(&mut self.has_timed_out, true) {
-                return false;
+                break false;
             }
             if self.poll_input(now, is_late) {
                 self.has_timed_out = false;
-                return true;
+                break true;
             }
             if is_late {
                 self.ready.peers.flush();
-                return false;
+                break false;
+            }
+            if self.ready.peers.write_slice() || self.ready.links.has_readable() {
+                now = self.wait(Duration::ZERO);
+                continue;
+            }
+            if !mem::replace(&mut is_idle, true) {
+                now = clock::now();
+                self.spin_policy.end_work(now);
             }
             let left = deadline.map_or(WAIT_MAX, |at| at.saturating_duration_since(now).min(WAIT_MAX));
-            now = self.wait(if self.begin_wait() { left } else { Duration::ZERO });
+            now = self.poll_or_sleep(now, left);
+        };
+        if is_idle {
+            self.spin_policy.begin_work(now);
         }
+        has_input
+    }
+
+    /// Polls the links once, or sleeps for at most `left`. Returns the time.
+    fn poll_or_sleep(&mut self, now: Instant, left: Duration) -> Instant {
+        // The thread need not know who shares its CPU, because it lets any such thread go first.
+        if self.spin_policy.spins(now, || false) {
+            thread::yield_now();
+            let polled_at = self.wait(Duration::ZERO);
+            self.spin_policy.handle_yield(now, polled_at);
+            return polled_at;
+        }
+        self.wait(if self.begin_wait() { left } else { Duration::ZERO })
     }
 
     /// Returns true if input is ready. `is_thorough` is true if no wait follows, which would find what the sockets have.

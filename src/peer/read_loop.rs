@@ -15,6 +15,7 @@ use super::writer::Writer;
 use crate::buf::Block;
 use crate::data_path::receive::half::{Reader, ReceiveHalf, ReceiveState, RuntimeLink};
 use crate::data_path::receive::{Arrival, Receiver, Recipient, Signals};
+use crate::deferred_wakes::deferring_wakes;
 use crate::net::conn::SocketHandle;
 use crate::proto::codec::{Batch, StreamKind};
 use crate::proto::status::Action;
@@ -256,6 +257,9 @@ impl ReadLoop {
         if let Some((count, room)) = read {
             receiver.decoder.begin_read(now, std::mem::take(lent), count)?;
             self.offers.handle_read(self.kind, now, count, count < room);
+            if Rule::AnswerLeavesAtOnce.holds() {
+                context.core.expect_answer();
+            }
         }
         if half.is_abandoned() {
             return Err(ReadError::Eof);
@@ -263,8 +267,10 @@ impl ReadLoop {
         // All streams of a transport share one batch on a core: it is empty again before another task runs.
         let shared_batch = &context.batches[self.kind as usize];
         let mut batch = shared_batch.take().unwrap_or_default();
-        let step = receiver.decode(now, &mut batch, &mut OnCore { offers: &self.offers, from });
+        let mut recipient = OnCore { offers: &self.offers, from };
+        let step = deferring_wakes(|| receiver.decode(now, &mut batch, &mut recipient));
         shared_batch.replace(Some(batch));
+        context.core.note_work_done();
         match step {
             Ok(Step::Done) if !self.offers.holds(self.kind) => {}
             Ok(_) => return Ok(Next::Pause),

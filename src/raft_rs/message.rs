@@ -29,13 +29,16 @@ use bytes::Bytes;
 
 use super::Refused;
 use super::check::check;
-use super::codec::{copied, entry_type, known_entry_type, known_message_type, message_type, shared};
+use super::codec::{
+    CopiesData, copied, entry_type, known_entry_type, known_message_type, message_type, shared,
+};
 use super::contexts::{gather, scatter};
 use crate::proto::stats::RaftState;
 use crate::raft::SnapshotStatus;
 use crate::raftpb::{ConfState, Entry, Message, Snapshot, SnapshotMetadata};
 
-/// Converts a received message for `RawNode::step`; [`step`](super::step) does both. Payloads are copied.
+/// Converts a received message for `RawNode::step`; [`step`](super::step) does both. Payloads are copied. With raft-rs's default codec, those
+/// of consecutive entries share an allocation of up to 8 KiB, which stays in memory as long as any of them.
 ///
 /// # Errors
 /// If raft-rs does not support the message, or would panic.
@@ -59,7 +62,7 @@ pub fn to_raft_rs(message: Message) -> Result<eraftpb::Message, Refused> {
     if let Some(snapshot) = message.snapshot.filter(|_| kind == MessageType::MsgSnapshot) {
         converted.set_snapshot((*snapshot).into());
     }
-    converted.set_entries(message.entries.into_iter().map(entry_to_raft_rs).collect::<Result<_, _>>()?);
+    converted.set_entries(entries_to_raft_rs(&message.entries)?);
     let context = message.context.unwrap_or_default();
     let context = scatter(kind, &context, converted.mut_entries())?;
     converted.set_context(copied(context));
@@ -122,11 +125,26 @@ fn carries_commit_term(kind: MessageType, commit: u64) -> bool {
 /// # Errors
 /// [`Refused::EntryType`] if raft-rs has no such type.
 pub fn entry_to_raft_rs(entry: Entry) -> Result<eraftpb::Entry, Refused> {
+    let mut converted = entry_without_data(&entry)?;
+    converted.set_data(copied(entry.data()));
+    Ok(converted)
+}
+
+fn entries_to_raft_rs<L: From<Vec<eraftpb::Entry>>>(entries: &[Entry]) -> Result<L, Refused> {
+    let mut converted = Vec::with_capacity(entries.len());
+    let mut copied_ahead = Bytes::new();
+    for (at, entry) in entries.iter().enumerate() {
+        let data = CopiesData::copy_first(&entries[at..], &mut copied_ahead);
+        converted.push_mut(entry_without_data(entry)?).set_data(data);
+    }
+    Ok(converted.into())
+}
+
+fn entry_without_data(entry: &Entry) -> Result<eraftpb::Entry, Refused> {
     let mut converted = eraftpb::Entry::default();
     converted.set_entry_type(known_entry_type(entry.r#type.unwrap_or_default())?);
     converted.set_term(entry.term());
     converted.set_index(entry.index());
-    converted.set_data(copied(entry.data()));
     Ok(converted)
 }
 

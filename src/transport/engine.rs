@@ -44,8 +44,9 @@ impl Transport {
     ) -> Result<(), SendError> {
         let published = self.shared.peers.published();
         let peer = self.shared.peers.find(&published, to.into()).ok_or(SendError::UnknownPeer)?;
-        let message = (priority.into(), &mut bytes.into());
-        send_result(SendCall::new(&self.shared).send_frame(&peer, message), &peer, priority.into())
+        let messages = [bytes.into()];
+        let (_, result) = SendCall::new(&self.shared).send_bytes(&peer, priority.into(), &messages);
+        send_result(result, &peer, priority.into())
     }
 
     /// The engine has room for the messages of this peer that wait at its core.
@@ -64,8 +65,7 @@ pub(crate) fn send_result(
     kind: StreamKind,
 ) -> Result<(), SendError> {
     match result {
-        // An injected fault is silent, as the network that it stands for.
-        Ok(()) | Err(DropReason::Paused | DropReason::Injected) => Ok(()),
+        Ok(()) => Ok(()),
         Err(DropReason::LaneFull(_)) => Err(SendError::Full),
         Err(DropReason::TooLarge) => Err(SendError::TooLarge),
         Err(DropReason::Unsupported) => Err(SendError::Unsupported),

@@ -1,9 +1,10 @@
 //! Conversion in both directions, for arbitrary messages.
 
+use proptest::collection::vec;
 use proptest::prelude::*;
 use raft::eraftpb;
 use raftring::raft_rs::{entry_from_raft_rs, entry_to_raft_rs, from_raft_rs, to_raft_rs};
-use raftring::raftpb::{Message, MessageType, Snapshot};
+use raftring::raftpb::{Entry, Message, MessageType, Snapshot};
 
 use crate::generated::message;
 
@@ -69,6 +70,21 @@ proptest! {
         let ours = from_raft_rs(theirs.clone()).expect("it was etcd's");
         if theirs.get_msg_type() != eraftpb::MessageType::MsgTransferLeader {
             prop_assert_eq!(to_raft_rs(ours).expect("nothing was added"), theirs);
+        }
+    }
+
+    #[test]
+    fn entries_of_any_sizes_are_copied_whole(sizes in vec(prop_oneof![0..3_usize, 0..200_usize, 0..10_000_usize], 0..60)) {
+        let entry = |(index, size): (u64, &usize)| {
+            Entry { index: Some(index), data: Some(vec![index as u8; *size].into()), ..Entry::default() }
+        };
+        let entries = Vec::from_iter((1..).zip(&sizes).map(entry));
+        let append = Message { r#type: Some(MessageType::MsgApp as i32), entries, ..Message::default() };
+        let theirs = to_raft_rs(append.clone()).expect("an append");
+        prop_assert_eq!(theirs.entries.len(), sizes.len());
+        for (theirs, ours) in theirs.entries.iter().zip(&append.entries) {
+            prop_assert_eq!(&theirs.data[..], ours.data());
+            prop_assert!(ours.data().is_empty() || theirs.data.as_ptr() != ours.data().as_ptr(), "no receive buffer is kept");
         }
     }
 

@@ -36,6 +36,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use bytes::Bytes;
+
 use self::admission::{Queue, check_form, queue};
 use self::drops::ReportTo;
 use self::run::{InRun, Run};
@@ -155,7 +157,7 @@ impl<'a> SendCall<'a> {
         self.finish_stream(peer, kind, &mut peer.sender(kind).begin_run());
     }
 
-    /// Sends a request, a response or the bytes of an engine, or returns why that was dropped.
+    /// Sends a request or a response, or returns why that was dropped.
     #[inline]
     pub(crate) fn send_frame(
         mut self,
@@ -166,6 +168,26 @@ impl<'a> SendCall<'a> {
         self.push_through_faults(peer, &mut guards, frame);
         self.finish_run(peer, &mut guards);
         self.last_drop.map_or(Ok(()), Err)
+    }
+
+    /// Sends the bytes of an engine in one run, up to the first message that is refused. Returns how many precede that one.
+    ///
+    /// An injected fault is silent, as the network that it stands for.
+    #[inline]
+    pub(crate) fn send_bytes(
+        mut self,
+        peer: &Arc<PeerShared>,
+        kind: StreamKind,
+        messages: &[Bytes],
+    ) -> (usize, Result<(), DropReason>) {
+        let mut guards = SendGuards::default();
+        let refused = messages.iter().position(|bytes| {
+            self.push_through_faults(peer, &mut guards, (kind, bytes));
+            self.last_drop.take_if(|reason| matches!(reason, DropReason::Paused | DropReason::Injected));
+            self.last_drop.is_some()
+        });
+        self.finish_run(peer, &mut guards);
+        (refused.unwrap_or(messages.len()), self.last_drop.map_or(Ok(()), Err))
     }
 
     /// Sends messages that injected faults have held back.
@@ -350,7 +372,7 @@ impl<'a> SendCall<'a> {
     fn finish_stream(&mut self, peer: &Arc<PeerShared>, kind: StreamKind, guard: &mut SendGuard<'_>) {
         let sender = match (self.engine, self.core_of(peer)) {
             (Some(engine), _) => engine,
-            (None, Some(core)) => Sender::OwnCore { is_first_of_turn: core.begin_batch() },
+            (None, Some(core)) => Sender::OwnCore { is_first: core.begin_batch() },
             (None, None) => {
                 self.foreign_peers += usize::from(mem::replace(&mut self.last_foreign, peer.id) != peer.id);
                 Sender::Thread(self.shape())

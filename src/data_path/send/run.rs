@@ -88,13 +88,13 @@ impl Outgoing for &mut Frame {
 }
 
 /// The message of an engine, on the stream of its priority.
-impl Outgoing for (StreamKind, &mut Bytes) {
+impl Outgoing for (StreamKind, &Bytes) {
     #[inline]
     fn view(&self) -> FrameRef<'_> {
         FrameRef::Bytes(self.0, self.1)
     }
 
     fn into_frame(self) -> Frame {
-        Frame::Bytes(self.0, std::mem::take(self.1))
+        Frame::Bytes(self.0, self.1.clone())
     }
 }

@@ -12,7 +12,7 @@
 //! | 1 | any | the run is not over, but has [`PART_BYTES`] | here | a p50 of 0.83 in `push --entry-size 1024 --entries-per-message 64 --window 128` |
 //! | 2 | any | more than [`FLUSH_BYTES`] wait | here | 20 % in `push`. It is rafthttp's half-buffer threshold, and bounds the delay of rule 3 |
 //! | 3 | an engine that reads its links | | when its input has drained, or after [`ROUND_MAX`] | 33 % in `engine --design thread` |
-//! | 4 | the peer's core | this is the first batch of its turn | here | 12 % in `rtt` |
+//! | 4 | the peer's core | this is the first batch of its turn, or the answer to a read | here | 12 % in `rtt`, and 30 % with 15 followers in `tables raft-rs` |
 //! | 5 | the peer's core | any other batch | by the core | 3.1 times in `push` |
 //! | 6 | a thread | it encodes appends without a pause | later, or here at [`GATHERED_BYTES`] | 2.5 times in `push --host thread` |
 //! | | | if the thread has paused while appends waited, rule 6 is off for its next 16 to 8,192 batches | | 2.8 times in `push --host thread --window 256` |
@@ -87,8 +87,8 @@ pub(crate) const ROUND_MAX: Duration = Duration::from_micros(500);
 /// Who has encoded a run.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Sender {
-    /// A task on the peer's core. A batch that would overtake a waiting stream is not the first of its turn.
-    OwnCore { is_first_of_turn: bool },
+    /// A task on the peer's core. A batch is the first after a turn or a read, unless it would overtake a waiting stream.
+    OwnCore { is_first: bool },
     /// Any other thread, also another core.
     Thread(CallShape),
     /// An engine that reads its links itself. Only it knows whether more messages follow, so no rule has to guess.
@@ -140,9 +140,9 @@ impl Write {
 
     /// Rules 4 and 5.
     #[inline]
-    pub(crate) fn of_core(is_first_of_turn: bool, bytes: usize) -> Self {
-        let is_first = is_first_of_turn && Rule::FirstOfTurnLeavesAtOnce.holds();
-        let waits = !is_half_buffer(bytes) && !is_first && Rule::CoreWritesAtEndOfTurn.holds();
+    pub(crate) fn of_core(is_first: bool, bytes: usize) -> Self {
+        let leaves_at_once = is_first && Rule::FirstOfTurnLeavesAtOnce.holds();
+        let waits = !is_half_buffer(bytes) && !leaves_at_once && Rule::CoreWritesAtEndOfTurn.holds();
         if waits { Self::ByCore } else { Self::Here }
     }
 }

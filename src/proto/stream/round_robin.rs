@@ -71,8 +71,8 @@ pub(crate) struct RoundRobin {
     slices: Slices<usize>,
     /// Indexed by stream number. A stream is queued only once, which bounds the queue.
     is_waiting: Vec<bool>,
-    /// Batches that the core has encoded in this turn.
-    batches: usize,
+    /// The core has encoded a batch since its last turn or read.
+    has_encoded: bool,
 }
 
 impl RoundRobin {
@@ -80,15 +80,15 @@ impl RoundRobin {
         self.slices.is_active()
     }
 
-    /// Counts a batch. The first batch of a turn is written immediately, unless it would overtake a waiting
+    /// Notes a batch. The first one after a turn or a read is written immediately, unless it would overtake a waiting
     /// stream.
     pub(crate) fn admits_at_once(&mut self) -> bool {
-        self.batches += 1;
-        self.batches == 1 && self.slices.waiting.is_empty()
+        !replace(&mut self.has_encoded, true) && self.slices.waiting.is_empty()
     }
 
-    pub(crate) const fn end_turn(&mut self) {
-        self.batches = 0;
+    /// A turn has ended, or the application gets the messages of a read.
+    pub(crate) const fn admit_next(&mut self) {
+        self.has_encoded = false;
     }
 
     /// A stream has something to write. If it already waits, it keeps its place.
@@ -156,13 +156,13 @@ mod tests {
     }
 
     #[test]
-    fn only_the_first_batch_of_a_turn_is_written_at_once_and_it_overtakes_no_stream() {
+    fn only_the_first_batch_of_a_turn_or_read_is_written_at_once_and_it_overtakes_no_stream() {
         let mut streams = RoundRobin::default();
         assert_eq!([streams.admits_at_once(), streams.admits_at_once()], [true, false]);
-        streams.end_turn();
+        streams.admit_next();
         assert!(streams.admits_at_once());
         streams.push(7);
-        streams.end_turn();
+        streams.admit_next();
         assert!(!streams.admits_at_once());
     }
 

@@ -48,6 +48,7 @@ noticed_by! {
     LongRunLeavesInParts => writing::a_long_run_is_written_in_parts,
     HalfBufferLeavesAtOnce => writing::a_core_writes_only_first_and_large_batches_at_once,
     FirstOfTurnLeavesAtOnce => writing::a_core_writes_only_first_and_large_batches_at_once,
+    AnswerLeavesAtOnce => writing::a_core_writes_the_first_answer_to_each_read_at_once,
     CoreWritesAtEndOfTurn => writing::a_core_writes_only_first_and_large_batches_at_once,
     ThreadGathers => writing::a_thread_that_never_pauses_gathers_its_appends,
     GathersLessAfterStop => writing::a_thread_that_stops_repeatedly_is_seldom_held,

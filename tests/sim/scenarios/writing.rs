@@ -1,11 +1,14 @@
 //! Who writes, how often, and how long a message waits for that.
 
+use std::cell::RefCell;
+use std::rc::Rc;
 use std::time::Duration;
 
 use raftring::StreamKind;
 use raftring::internals::simulation::advance;
 
 use super::{APPEND, HEARTBEAT, PROPOSAL, VOTE, connected, count_writes, delivered, settle, written};
+use crate::application::set_appetite;
 use crate::chance::{ms, us};
 use crate::load::Topic;
 use crate::plan::Plan;
@@ -54,6 +57,26 @@ pub(super) fn a_core_writes_only_first_and_large_batches_at_once() {
     });
     assert_eq!(in_turn, 3, "the last two share a write");
     settle(&world);
+}
+
+#[test]
+pub(super) fn a_core_writes_the_first_answer_to_each_read_at_once() {
+    let world = Rc::new(connected(Plan { has_third_member: true, ..Plan::default() }));
+    let writes = Rc::new(RefCell::new(Vec::new()));
+    let (answering, counted) = (Rc::downgrade(&world), Rc::clone(&writes));
+    set_appetite(move |member, _| {
+        if let Some(world) = answering.upgrade().filter(|_| member == 0) {
+            let to = [1 + counted.borrow().len()];
+            let answer = || count_writes(|| _ = world.send(0, &to, APPEND, 1, 10));
+            counted.borrow_mut().push([answer(), answer()]);
+        }
+        true
+    });
+    for member in [1, 2] {
+        world.send(member, &[0], APPEND, 1, 10);
+    }
+    settle(&world);
+    assert_eq!(*writes.borrow(), [[1, 0], [1, 0]], "both reads are in one turn");
 }
 
 #[test]

@@ -134,6 +134,32 @@ fn an_engine_that_blocks_loses_nothing_and_its_messages_leave() {
 }
 
 #[test]
+fn many_messages_arrive_singly_and_those_from_a_refused_one_on_stay_in_the_list() {
+    const MESSAGES: u64 = 50_000;
+    let [mut one, mut two] = pair_with("http", |config| config.frames.frame_bytes_max = 1 << 20);
+    let mut unsent = Vec::from_iter((0..MESSAGES).map(|number| Bytes::from(numbered(number, 100))));
+    assert_eq!(one.peers.try_send_many(9, Priority::Bulk, &mut unsent), Err(SendError::UnknownPeer));
+    assert_eq!(unsent.len() as u64, MESSAGES);
+    let behind = [Bytes::from(vec![0; 2 << 20]), Bytes::from("behind it")];
+    unsent.extend(behind.clone());
+    let receiver = thread::spawn(move || {
+        (0..MESSAGES).for_each(|number| assert_eq!(two.message(), numbered(number, 100)));
+        two.message()
+    });
+
+    while one.peers.try_send_many(2, Priority::Bulk, &mut unsent) == Err(SendError::Full) {
+        one.until(|input| matches!(input, Input::Room { .. }).then_some(()));
+    }
+    assert_eq!(unsent, behind);
+    assert_eq!(one.peers.try_send_many(2, Priority::Bulk, &mut unsent), Err(SendError::TooLarge));
+    let mut last = vec![Bytes::from("the next call")];
+    while one.peers.try_send_many(2, Priority::Bulk, &mut last) == Err(SendError::Full) {
+        one.until(|input| matches!(input, Input::Room { .. }).then_some(()));
+    }
+    assert_eq!(receiver.join().expect("no panic"), "the next call");
+}
+
+#[test]
 fn an_engine_can_wait_for_a_response_between_two_inputs() {
     let [mut one, two] = pair();
     let transport = two.peers.transport().clone();

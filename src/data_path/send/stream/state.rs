@@ -161,7 +161,7 @@ impl SendState {
         self.meter.encoded();
         let write = match sender {
             Sender::Engine { is_drained } => Write::of_engine(is_drained, bytes),
-            Sender::OwnCore { is_first_of_turn } => Write::of_core(is_first_of_turn, bytes),
+            Sender::OwnCore { is_first } => Write::of_core(is_first, bytes),
             Sender::Thread(shape) => {
                 return self.flush_for_thread(queue, shape, bytes);
             }
