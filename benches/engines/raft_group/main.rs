@@ -14,7 +14,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use clap::Parser;
+use raftring_engines::latency::percentiles_us;
 use raftring_engines::rounds::{Figures, Rounds, RoundsArgs};
+use raftring_perf::clock::cpu_ns;
 use regex_lite::Regex;
 
 use log::Medium;
@@ -58,11 +60,19 @@ fn main() -> Result<()> {
 
 /// This thread sleeps during the run, because each wake-up would take a CPU from a member.
 fn measure(group: Group, quick: bool) -> Result<Figures> {
-    let (began, before) = (Instant::now(), group.writes());
+    group.take_latencies();
+    let (began, cpu_before, before) = (Instant::now(), cpu_ns(), group.writes());
     if !quick {
         thread::sleep(RUN_TIME);
     }
-    let rate = (group.writes() - before) as f64 / began.elapsed().as_secs_f64();
+    let writes = (group.writes() - before) as f64;
+    let rate = writes / began.elapsed().as_secs_f64();
+    let cpu_us = (cpu_ns() - cpu_before) as f64 / 1e3;
+    let [p99_us] = percentiles_us(&mut group.take_latencies(), [99]);
     group.stop(!quick)?;
-    Ok(vec![("thousand writes/s", rate / 1e3)])
+    Ok(vec![
+        ("thousand writes/s", rate / 1e3),
+        ("CPU us/write", cpu_us / writes.max(1.0)),
+        ("p99, us", p99_us),
+    ])
 }

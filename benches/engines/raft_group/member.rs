@@ -1,5 +1,7 @@
 //! The members of a group, and the clients of its leader.
 
+use std::collections::VecDeque;
+use std::mem;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
@@ -58,6 +60,10 @@ struct Node {
     clients: usize,
     /// Writes of clients that were not applied yet.
     proposed: usize,
+    /// The last index of the writes of each turn that are not applied yet, and when they were proposed.
+    turns: VecDeque<(u64, Instant)>,
+    /// One for the writes of each turn.
+    latencies: Vec<Duration>,
 }
 
 impl Group {
@@ -84,6 +90,11 @@ impl Group {
     /// Returns the number of writes that the leader has applied.
     pub(crate) fn writes(&self) -> u64 {
         self.progress.writes.load(Ordering::Relaxed)
+    }
+
+    /// Returns the latencies since the last call.
+    pub(crate) fn take_latencies(&self) -> Vec<Duration> {
+        mem::take(&mut self.members[0].lock().latencies)
     }
 
     fn wait_until(&self, is_done: impl Fn() -> bool) {
@@ -123,7 +134,15 @@ impl Member {
         let raw = RawNode::new(&config, log.storage.clone(), &slog::Logger::root(slog::Discard, slog::o!()))?;
         Ok(Self {
             id,
-            node: Mutex::new(Node { raw, log, sender: None, clients, proposed: 0 }),
+            node: Mutex::new(Node {
+                raw,
+                log,
+                sender: None,
+                clients,
+                proposed: 0,
+                turns: VecDeque::new(),
+                latencies: Vec::new(),
+            }),
             inbox: (medium == Medium::Disk).then(Inbox::default),
             progress: Arc::clone(progress),
         })
@@ -199,6 +218,9 @@ impl Member {
             // A new leader begins with an empty entry.
             let writes = entries.iter().filter(|entry| !entry.data.is_empty()).count();
             node.proposed -= writes;
+            while let Some((_, began)) = node.turns.pop_front_if(|(index, _)| *index <= last.index) {
+                node.latencies.push(began.elapsed());
+            }
             self.progress.writes.fetch_add(writes as u64, Ordering::Relaxed);
         }
     }
@@ -233,10 +255,15 @@ impl Node {
     }
 
     fn propose(&mut self, is_over: bool) {
-        while !is_over && self.raw.raft.state == StateRole::Leader && self.proposed < self.clients {
+        if is_over || self.raw.raft.state != StateRole::Leader || self.proposed == self.clients {
+            return;
+        }
+        let began = Instant::now();
+        while self.proposed < self.clients {
             propose(&mut self.raw, Vec::new(), vec![7; WRITE_BYTES]).expect("the leader accepts writes");
             self.proposed += 1;
         }
+        self.turns.push_back((self.raw.raft.raft_log.last_index(), began));
     }
 
     /// The last entry that all members have, and the commit index.

@@ -15,6 +15,7 @@ use crate::results::saved::{self, Load};
 pub(crate) const PROPOSALS: &str = "proposals k/s";
 pub(crate) const MESSAGES: &str = "messages k/s";
 pub(crate) const PAYLOAD: &str = "payload MB/s";
+pub(crate) const CPU: &str = "cpu ns/msg";
 pub(crate) const P50: &str = "p50 us";
 const SAMPLES: &str = "samples";
 
@@ -24,7 +25,7 @@ const FIGURES: [Figure; 12] = [
     (MESSAGES, |r| Some(r.msgs_per_s / 1e3)),
     (PROPOSALS, |r| Some(sweep::acked(r)? / 1e3)),
     (PAYLOAD, |r| Some(r.bytes_per_s / 1e6)),
-    ("cpu ns/msg", sweep::cpu),
+    (CPU, sweep::cpu),
     (SAMPLES, |r| Some(r.samples? as f64)),
     (P50, |r| r.p50_us),
     ("p99 us", |r| r.p99_us),

@@ -18,6 +18,7 @@ mod transport;
 use std::io::Write;
 use std::net::{SocketAddr, TcpListener};
 use std::path::PathBuf;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -27,6 +28,7 @@ use hdrhistogram::Histogram;
 use raftring::Driver;
 use tokio::runtime::Runtime;
 
+use self::clients::Latencies;
 use self::follower::Follower;
 use self::member::{Engine, Input, LEADER, Network, Peer};
 use crate::affinity::{self, Cpus};
@@ -262,13 +264,12 @@ fn lead(args: &EngineArgs) -> Result<Measured> {
     let Network { post, run, driver } =
         connect(args, runtime.as_ref(), Peer { id: LEADER, at: listener }, &peers)?;
 
-    // A virtual machine can take a second to provide this memory, so the clock starts afterwards.
-    let histograms = Vec::from_iter((0..args.clients).map(|_| histogram()));
     let opens = Instant::now() + args.warmup;
     let measured = opens..opens + args.duration;
+    let latencies = Arc::new(Latencies { measured: measured.clone(), histogram: Mutex::new(histogram()) });
     let (reply, clients) = match &runtime {
-        Some(runtime) => clients::start_tasks(runtime.handle(), histograms, &post, &measured),
-        None => clients::start_threads(histograms, &post, &measured),
+        Some(runtime) => clients::start_tasks(runtime.handle(), args.clients, &post, &latencies),
+        None => clients::start_threads(args.clients, &post, &latencies),
     };
     let engine = Engine::leader(args.followers, reply, args.work);
     let engine = thread::spawn(|| run(engine));
@@ -279,11 +280,12 @@ fn lead(args: &EngineArgs) -> Result<Measured> {
     };
     let cpu_ns: Result<u64> =
         cpu_ns_at(measured.start).and_then(|before| Ok(cpu_ns_at(measured.end)? - before));
-    let latencies = Vec::from_iter(clients.into_iter().map(|client| client()));
+    let outcomes = Vec::from_iter(clients.into_iter().map(|client| client()));
     // An engine that has failed takes nothing more, and its error is the cause of the others.
     let _ = post(Input::Stop);
     engine.join().map_err(|_| anyhow!("the leader's engine has panicked"))??;
-    let latencies = latencies.into_iter().try_fold(histogram(), |all, own| anyhow::Ok(all + own?))?;
+    outcomes.into_iter().collect::<Result<()>>()?;
+    let latencies = latencies.histogram.lock().unwrap_or_else(PoisonError::into_inner).clone();
     Ok(Measured { latencies, cpu_ns: cpu_ns?, driver })
 }
 

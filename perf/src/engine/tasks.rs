@@ -20,7 +20,7 @@ use super::framing::{Received, place_of, put, put_message};
 use super::member::{Engine, Input, Network, Peer, Post, encode, has_ended};
 
 /// A task takes at most this many items from its channel at once.
-const BATCH_MAX: usize = 1024;
+pub(super) const BATCH_MAX: usize = 1024;
 
 /// Runs the loop of an engine as a task on the runtime's workers.
 pub(super) fn as_task<F>(

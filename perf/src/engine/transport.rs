@@ -7,13 +7,14 @@ use std::sync::mpsc::{self, Sender};
 use anyhow::{Result, ensure};
 use raftring::raftpb::{Entry, Message, MessageType};
 use raftring::{
-    Bytes, Config, Cores, CoresConfig, InputSender, Inputs, Listen, MemberId, Origin, Peers, Priority, Raft,
+    Bytes, Config, Cores, CoresConfig, InputSender, Inputs, Listen, MemberId, Origin, Priority, Raft,
     SnapshotStatus, StreamKind, TokioInputs, Transport,
 };
 use tokio::runtime::Handle;
 
+use super::framing::place_of;
 use super::member::{ENTRY, Engine, Input, LEADER, Network, Peer, Post, decode, encode, has_ended};
-use super::tasks::as_task;
+use super::tasks::{BATCH_MAX, as_task};
 use super::{EngineArgs, Messages, WAIT_MAX};
 use crate::measure::causes::Causes;
 
@@ -81,8 +82,9 @@ pub(super) fn start_thread(own: Peer<TcpListener>, others: &[Peer<SocketAddr>]) 
     link(peers.transport(), others, &causes)?;
     let post = post_to(inputs.sender());
     let run = move |mut engine: Engine| {
+        let send = |to, index| Ok(peers.try_send(to, Priority::Bulk, encode(to, index))?);
         while let Some(input) = inputs.recv()
-            && step(&mut engine, &peers, input)?
+            && step(&mut engine, input, send)?
         {}
         Ok(())
     };
@@ -97,13 +99,24 @@ pub(super) fn start_task(
     let causes = Causes::default();
     let (peers, mut inputs) = runtime.block_on(TokioInputs::start(config(own, &causes)))?;
     link(peers.transport(), others, &causes)?;
+    let mut unsent = Vec::from_iter(others.iter().map(|peer| (peer.id, Vec::new())));
     Ok(as_task(runtime, post_to(inputs.sender()), |mut engine| async move {
-        loop {
-            let Some(input) = inputs.recv().await else { return Ok(()) };
-            if !step(&mut engine, &peers, input)? {
-                return Ok(());
+        let mut batch = Vec::new();
+        while inputs.recv_many(&mut batch, BATCH_MAX).await > 0 {
+            for input in batch.drain(..) {
+                let send = |to, index| {
+                    unsent[place_of(to)].1.push(encode(to, index).into());
+                    Ok(())
+                };
+                if !step(&mut engine, input, send)? {
+                    return Ok(());
+                }
+            }
+            for (to, messages) in &mut unsent {
+                peers.try_send_many(*to, Priority::Bulk, messages)?;
             }
         }
+        Ok(())
     }))
 }
 
@@ -112,14 +125,17 @@ fn post_to(sender: InputSender<Input>) -> Post {
 }
 
 /// Returns false to stop.
-fn step(engine: &mut Engine, peers: &Peers, input: raftring::Input<Input>) -> Result<bool> {
-    let input = match input {
-        raftring::Input::Message { from, bytes, .. } => decode(from.0, &bytes),
-        raftring::Input::Local(input) => input,
+fn step(
+    engine: &mut Engine,
+    input: raftring::Input<Input>,
+    send: impl FnMut(u64, u64) -> Result<()>,
+) -> Result<bool> {
+    match input {
+        raftring::Input::Message { from, bytes, .. } => engine.step(decode(from.0, &bytes), send),
+        raftring::Input::Local(input) => engine.step(input, send),
         // The engines notice a lost message themselves.
-        _ => return Ok(true),
-    };
-    engine.step(input, |to, index| Ok(peers.try_send(to, Priority::Bulk, encode(to, index))?))
+        _ => Ok(true),
+    }
 }
 
 fn raft_message(from: u64, to: u64, index: u64) -> Message {

@@ -8,6 +8,9 @@ use crate::results::spread::Spread;
 
 const MISSING: &str = "not measured";
 
+/// The title of a column with the CPU time of one request, on raftring and on tuned TCP.
+pub(super) const CPU_BESIDE_TUNED: &str = "CPU us each: raftring; tuned TCP";
+
 /// A figure of [`Measurements`], as a table shows it.
 #[derive(Clone, Copy)]
 pub(super) struct Figure {
@@ -25,6 +28,15 @@ impl Figure {
     /// A latency, or the use of a resource.
     pub(super) const fn cost(name: &'static str) -> Self {
         Self { name, unit: 1.0, less_is_better: true }
+    }
+
+    pub(super) const fn in_units_of(self, unit: f64) -> Self {
+        Self { unit, ..self }
+    }
+
+    /// The medians of two systems, in one cell.
+    pub(super) fn medians(self, runs: &Measurements, systems: [&str; 2]) -> String {
+        systems.map(|system| self.median(runs, system)).join("; ")
     }
 
     pub(super) fn median(self, runs: &Measurements, system: &str) -> String {

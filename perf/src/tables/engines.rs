@@ -4,20 +4,25 @@ use std::iter::once;
 
 use anyhow::{Result, bail, ensure};
 
-use super::cells::{Figure, with_commas};
+use super::cells::{CPU_BESIDE_TUNED, Figure, with_commas};
 use super::runner::{Runner, find};
 use crate::results::report::OWN_NAME;
 use crate::results::table::Table;
 
+const CPU_PER_WRITE: Figure = Figure::cost("CPU us/write");
+
 pub(super) fn raft_rs(runner: &Runner<'_>) -> Result<Table> {
     const WRITES: &str = "thousand writes/s";
     let all = runner.engine("raft-rs", "raft_group", "raft-rs", &["in_memory::.*(raftring|TCP|tonic)"])?;
-    let mut table =
-        Table::new("followers", ["clients", WRITES, "vs. plain TCP", "vs. tuned TCP", "vs. gRPC"]);
+    let mut table = Table::new(
+        "followers",
+        ["clients", WRITES, "vs. plain TCP", "vs. tuned TCP", "vs. gRPC", CPU_BESIDE_TUNED],
+    );
     for (followers, clients) in [(2, 64), (15, 64), (63, 64), (2, 1024), (15, 1024)] {
         let runs = find(&all, &format!("in_memory::{followers} followers, {clients} clients"))?;
         let cells = Figure::rate(WRITES, 1.0).cells(runs, OWN_NAME, &["plain TCP", "tuned TCP", "tonic"]);
-        table.push(followers, once(with_commas(clients)).chain(cells));
+        let cpu = CPU_PER_WRITE.medians(runs, [OWN_NAME, "tuned TCP"]);
+        table.push(followers, once(with_commas(clients)).chain(cells).chain([cpu]));
     }
     Ok(table)
 }
@@ -25,6 +30,7 @@ pub(super) fn raft_rs(runner: &Runner<'_>) -> Result<Table> {
 pub(super) fn openraft(runner: &Runner<'_>) -> Result<Table> {
     let loads = [
         ("64 clients, thousand writes/s", Figure::rate("64 clients: writes/s", 1e3)),
+        ("64 clients, CPU us/write", Figure::cost("64: CPU us/write")),
         ("one client, p50 in us", Figure::cost("1: p50, us")),
     ];
     let all = runner.engine("openraft", "raftring-openraft-bench", "openraft", &["0.5"])?;
@@ -53,7 +59,9 @@ pub(super) fn many_groups(runner: &Runner<'_>) -> Result<Table> {
         ("the same with a dead process", with_dead, cpu),
         ("10,000 idle groups, MiB for each process", idle, Figure::cost("memory of a process, MiB")),
         ("1,000 busy groups, writes/s", busy, writes),
+        ("1,000 busy groups, CPU us/write", busy, CPU_PER_WRITE),
         ("one busy group, writes/s", single, writes),
+        ("one busy group, CPU us/write", single, CPU_PER_WRITE),
         ("the same beside 9,999 idle groups", beside_idle, writes),
     ] {
         table.push(label, figure.cells(runs, OWN_NAME, &["tonic"]));

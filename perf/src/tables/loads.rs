@@ -4,7 +4,7 @@ use std::iter::once;
 
 use anyhow::Result;
 
-use super::cells::{Figure, with_commas};
+use super::cells::{CPU_BESIDE_TUNED, Figure, with_commas};
 use super::runner::{Runner, find};
 use crate::compare::overview::{BULK, BULK_RATE, OWNED};
 use crate::compare::suite::{SATURATING_RATE, TLS_LOADS};
@@ -16,6 +16,7 @@ use crate::rivals::{GRPC, PLAIN_TCP, RAFTHTTP, TUNED_TCP, title};
 const TCP: [&str; 2] = [PLAIN_TCP, TUNED_TCP];
 
 const P50: Figure = Figure::cost(figures::P50);
+const CPU_US: Figure = Figure::cost(figures::CPU).in_units_of(1e3);
 const THOUSAND_PROPOSALS: Figure = Figure::rate(figures::PROPOSALS, 1.0);
 const THOUSAND_MESSAGES: Figure = Figure::rate(figures::MESSAGES, 1.0);
 const MILLION_MESSAGES: Figure = Figure::rate(figures::MESSAGES, 1e3);
@@ -27,8 +28,9 @@ fn titles(own: &str, rivals: &[&str]) -> Vec<String> {
 }
 
 pub(super) fn small_server(runner: &Runner<'_>) -> Result<Table> {
+    let rates = titles("thousand requests/s", &TCP);
     let mut table =
-        Table::new("engine", once("clients".to_owned()).chain(titles("thousand requests/s", &TCP)));
+        Table::new("engine", once("clients".to_owned()).chain(rates).chain([CPU_BESIDE_TUNED.to_owned()]));
     for (design, calls, plain, most) in
         [("thread", "`Inputs`", "tcp-blocking", 64), ("task", "`TokioInputs`", "tcp-tasks", 1024)]
     {
@@ -37,7 +39,8 @@ pub(super) fn small_server(runner: &Runner<'_>) -> Result<Table> {
             let load = format!("engine --design {design} --clients {clients} {work}");
             let runs = runner.load(&format!("{design}-{clients}"), &[], &load)?;
             let cells = THOUSAND_MESSAGES.cells(&runs, OWN_NAME, &[plain, "tcp-flushing"]);
-            table.push(calls, once(with_commas(clients)).chain(cells));
+            let cpu = CPU_US.medians(&runs, [OWN_NAME, "tcp-flushing"]);
+            table.push(calls, once(with_commas(clients)).chain(cells).chain([cpu]));
         }
     }
     Ok(table)
