@@ -1,23 +1,14 @@
-//! An engine with its own messages, as a task on tokio: member 1 sends heartbeats and a snapshot to member 2.
+//! An engine on tokio with its own messages: heartbeats, and a snapshot that travels as a file.
 //!
 //!     cargo run --example own_messages_on_tokio --features tokio
 
-use std::{error::Error, time::Duration};
+use std::error::Error;
+use std::time::Duration;
 
-use raftring::{Bytes, ClusterId, Config, Input, Listen, MemberId, Peers, Priority, SendError, TokioInputs};
-
-const SNAPSHOT_BYTES: usize = 200 << 20;
-
-/// A snapshot travels in chunks, as fast as its receiver takes them.
-async fn send_snapshot(peers: Peers, to: MemberId, state: Bytes) -> Result<(), SendError> {
-    for chunk in state.chunks(64 << 10) {
-        peers.send(to, Priority::Bulk, state.slice_ref(chunk)).await?;
-    }
-    Ok(())
-}
+use raftring::snapshots::{MemorySource, SnapshotFolder};
+use raftring::{ClusterId, Config, Input, Listen, Peers, Priority, TokioInputs};
 
 async fn lead(peers: Peers, mut inputs: TokioInputs) {
-    let state = Bytes::from(vec![7; SNAPSHOT_BYTES]);
     let mut ticks = tokio::time::interval(Duration::from_millis(100));
     loop {
         tokio::select! {
@@ -26,13 +17,23 @@ async fn lead(peers: Peers, mut inputs: TokioInputs) {
             }
             // This call reads the connections. What was sent is written when the task yields.
             input = inputs.recv() => match input {
-                // The engine's own task never waits for room, because it must go on reading.
-                Some(Input::Connected { peer, priority: Priority::Bulk }) => {
-                    tokio::spawn(send_snapshot(peers.clone(), peer, state.clone()));
-                }
+                Some(Input::Message { from, bytes, .. }) => println!("member {from} has sent {bytes:?}"),
                 Some(_) => {}
                 None => return,
             },
+        }
+    }
+}
+
+async fn follow(peers: Peers, mut inputs: TokioInputs) {
+    while let Some(input) = inputs.recv().await {
+        match input {
+            Input::Message { from, .. } => _ = peers.try_send(from, Priority::Urgent, "ack"),
+            Input::File { message, file, .. } => {
+                println!("{message:?} is in {}", file.path().display());
+                file.confirm();
+            }
+            _ => {}
         }
     }
 }
@@ -47,20 +48,18 @@ fn config(id: u64) -> Result<Config, Box<dyn Error>> {
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn Error>> {
     let (one, inputs_of_one) = TokioInputs::start(config(1)?).await?;
-    let (two, mut inputs) = TokioInputs::<()>::start(config(2)?).await?;
+    let directory = tempfile::tempdir()?;
+    let mut of_two = config(2)?;
+    of_two.file_folder = Some(SnapshotFolder::open(directory.path())?.with_reserve(0, 0));
+    let (two, inputs_of_two) = TokioInputs::start(of_two).await?;
     one.add_peer(2, [format!("http://{}", two.local_addrs()[0])])?;
     two.add_peer(1, [format!("http://{}", one.local_addrs()[0])])?;
     tokio::spawn(lead(one.clone(), inputs_of_one));
+    tokio::spawn(follow(two.clone(), inputs_of_two));
 
-    let mut received = 0;
-    while received < SNAPSHOT_BYTES {
-        if let Input::Message { priority: Priority::Bulk, bytes, .. } =
-            inputs.recv().await.ok_or("stopped")?
-        {
-            received += bytes.len();
-        }
-    }
-    println!("member 2 has a snapshot of {received} bytes");
+    let state = vec![7; 10 << 20];
+    one.send_file(2, "the state at index 500", MemorySource::new(state)).await?;
+    println!("member 2 has confirmed the snapshot");
     one.stop().await;
     two.stop().await;
     Ok(())

@@ -20,6 +20,7 @@ use crate::proto::stream::LANE_MESSAGES_MAX;
 use crate::proto::version::{Version, Versions};
 use crate::requests::{LinkRuntime, PeerRequests};
 use crate::routes::Routes;
+use crate::snapshot::SnapshotFolder;
 use crate::tls::Tls;
 
 /// Where the transport listens. This is separate from the advertised URLs, which differ behind a NAT.
@@ -223,6 +224,12 @@ pub struct Config {
     pub handshakes_max: usize,
     /// Limit on incoming connections from one address whose handshake is not complete. Default: 32.
     pub handshakes_per_address_max: usize,
+    /// Where an engine receives the files of [`Peers::send_file`](crate::Peers::send_file). Default: none, so files are refused. The
+    /// settings for snapshots apply to these files too.
+    pub file_folder: Option<SnapshotFolder>,
+    /// Limit on the rate of all files that an engine on `Inputs` or `TokioInputs` sends, at least 64 KiB. Default: none. An engine on
+    /// the cores has [`CoresConfig::snapshot_bytes_per_second_max`](crate::CoresConfig::snapshot_bytes_per_second_max) instead.
+    pub file_bytes_per_second_max: Option<u64>,
     /// The largest snapshot database that is accepted, in bytes. Default: 16 GiB, twice the largest size that
     /// etcd recommends.
     pub snapshot_bytes_max: u64,
@@ -268,6 +275,9 @@ pub struct Config {
     pub observer: Arc<dyn Observer>,
 }
 
+/// With a lower rate, receivers would treat the transfer as stalled.
+pub(crate) const SNAPSHOT_RATE_MIN: u64 = 64 << 10;
+
 /// The shortest timeout: a core checks its deadlines every 100 ms.
 const TIMEOUT_MIN: Duration = Duration::from_millis(200);
 
@@ -304,6 +314,8 @@ impl Config {
             post_timeout: POST_TIMEOUT,
             handshakes_max: 256,
             handshakes_per_address_max: 32,
+            file_folder: None,
+            file_bytes_per_second_max: None,
             snapshot_bytes_max: 16 << 30,
             snapshot_stall_timeout: Duration::from_secs(30),
             snapshot_resume_time: Duration::from_secs(120),
@@ -368,6 +380,8 @@ impl Config {
             ("route_body_bytes_max", "give at most 64 MiB; the default is 1 MiB")
         } else if self.frames.entries_max == 0 {
             ("frames.entries_max", "0 would reject every entry; the default is 2^20")
+        } else if self.file_bytes_per_second_max.is_some_and(|rate| rate < SNAPSHOT_RATE_MIN) {
+            ("file_bytes_per_second_max", "give at least 65,536 bytes a second, or none")
         } else if self.snapshot_bytes_max == 0 {
             ("snapshot_bytes_max", "0 would reject every snapshot; the default is 16 GiB")
         } else {
@@ -428,6 +442,24 @@ impl Config {
         if !self.links {
             let advice = "the messages of an engine travel only on links: leave this on".to_owned();
             return Err(ConfigError { setting: "links", advice });
+        }
+        Ok(())
+    }
+
+    /// Refuses the settings for files that this kind of transport would ignore. `Inputs` has taken the rate for its own core.
+    pub(crate) fn validate_files(&self, is_engine: bool) -> Result<(), ConfigError> {
+        let wrong = |setting, advice: &str| Err(ConfigError { setting, advice: advice.to_owned() });
+        if self.file_bytes_per_second_max.is_some() {
+            return wrong(
+                "file_bytes_per_second_max",
+                "set `snapshot_bytes_per_second_max` of the cores instead",
+            );
+        }
+        if self.file_folder.is_some() && !is_engine {
+            return wrong(
+                "file_folder",
+                "only an engine takes files: implement `Raft::snapshot_sink` instead",
+            );
         }
         Ok(())
     }

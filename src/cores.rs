@@ -10,6 +10,7 @@ use std::sync::mpsc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use crate::config::SNAPSHOT_RATE_MIN;
 use crate::error::{ConfigError, StartError};
 use crate::metrics::Latencies;
 use crate::net::congestion::{Congestion, CongestionControl};
@@ -45,9 +46,6 @@ const QUEUED_BYTES_MAX_MIN: usize = 1 << 20;
 
 /// Each snapshot may use a helper thread.
 const SNAPSHOTS_MAX_MAX: usize = 64;
-
-/// With a lower rate, receivers would treat the transfer as stalled.
-const SNAPSHOT_RATE_MIN: u64 = 64 << 10;
 
 /// Settings of the thread-per-core runtime, whose I/O threads are called cores.
 ///

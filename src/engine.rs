@@ -5,6 +5,7 @@ use thiserror::Error;
 
 use crate::id::MemberId;
 use crate::raftpb::Priority;
+use crate::transfer::ReceivedFile;
 
 /// Receives what other members send with [`Transport::send_bytes`](crate::Transport::send_bytes). Any closure with the arguments of
 /// [`Engine::receive`] implements it.
@@ -22,6 +23,12 @@ pub trait Engine: Send + Sync + 'static {
     ///
     /// A panic closes the connection, and loses the messages that wait.
     fn receive(&self, from: MemberId, priority: Priority, messages: &[Bytes]) -> usize;
+
+    /// Receives what a peer has sent with [`Transport::send_file`](crate::Transport::send_file). Move the file to another thread to read
+    /// it, and confirm it there. By default it is declined.
+    fn receive_file(&self, from: MemberId, message: Bytes, file: ReceivedFile) {
+        let _ = (from, message, file);
+    }
 
     /// Reports that the connection for this peer and priority has closed, so the last messages that were accepted for it may be lost.
     /// An engine that retransmits after a timeout can ignore this.

@@ -13,6 +13,7 @@ pages! {
     differences_from_etcd: "transport/differences-from-etcd.md",
     etcd_messages: "transport/etcd-messages.md",
     fault_injection: "transport/fault-injection.md",
+    files: "transport/files.md",
     groups: "transport/groups.md",
     guide: "transport/guide.md",
     limits: "transport/limits.md",
@@ -41,7 +42,6 @@ macro_rules! examples {
 
 examples! {
     own_messages_on_tokio: "own_messages_on_tokio.rs",
-    raft_rs_on_tokio: "raft_rs_on_tokio/engine.rs" "raft_rs_on_tokio/main.rs" "raft_rs_on_tokio/store.rs" "raft_rs_on_tokio/wire.rs",
     three_nodes: "three_nodes.rs",
     two_members: "two_members.rs",
 }

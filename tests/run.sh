@@ -40,7 +40,7 @@ step_simulators() {
 
 step_processes() {
     build_long_tests
-    run build_release doctests faults examples long_tests beside_etcd variants
+    run build_release doctests faults examples raft_rs_server long_tests beside_etcd variants
 }
 
 long_steps() {

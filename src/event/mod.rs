@@ -25,7 +25,7 @@ use crate::proto::handshake::{DialRefusal, Refusal};
 use crate::proto::link::NoLinkReason;
 use crate::proto::pipeline::PostRefusal;
 use crate::proto::probe::{RoundTripper, Warning};
-use crate::proto::snapshot::{NoSlot, SinkFailure, SizeMismatch};
+use crate::proto::snapshot::{FileRefusal, NoSlot, SinkFailure, SizeMismatch};
 use crate::proto::stream::ReadError;
 use crate::raftpb::MessageClass;
 use crate::sync::ExceededLimit;
@@ -306,7 +306,7 @@ pub enum PostError {
     Panicked,
 }
 
-/// Why a snapshot could not be sent.
+/// Why a snapshot, or the file of an engine, could not be sent.
 #[derive(Clone, Debug, Eq, Error, PartialEq)]
 #[non_exhaustive]
 pub enum SnapshotError {
@@ -322,7 +322,7 @@ pub enum SnapshotError {
     /// The limit for concurrent snapshots is reached.
     #[error("{0}")]
     Busy(NoSlot),
-    /// The MsgSnap that precedes the database is larger than receivers accept.
+    /// The message that precedes the database is larger than receivers accept.
     #[error("the message of {bytes} bytes is larger than receivers accept")]
     MessageTooLarge {
         /// The size of the message.
@@ -354,6 +354,9 @@ pub enum SnapshotError {
         /// The peer's response, escaped for logs.
         text: String,
     },
+    /// The receiver has not taken the file of an engine.
+    #[error("{0}")]
+    File(FileRefusal),
     /// The application cancelled the transfer.
     #[error("the transfer was cancelled")]
     Cancelled,

@@ -32,6 +32,7 @@ use crate::id::MemberId;
 use crate::proto::connection::unreachable::UnreachableReason;
 use crate::raftpb::Priority;
 use crate::requests::Responder;
+use crate::transfer::ReceivedFile;
 
 /// One input of an engine. `T` is what the application's own threads or tasks send to it.
 ///
@@ -126,5 +127,14 @@ pub enum Input<T = ()> {
         first: String,
         /// The address of the process that is refused.
         second: String,
+    },
+    /// What a peer has sent with [`Peers::send_file`]. It has no order with the peer's messages.
+    File {
+        /// The sender.
+        from: MemberId,
+        /// The message that goes with the file.
+        message: Bytes,
+        /// Confirm it once you have used or kept it. Dropping it declines the file.
+        file: ReceivedFile,
     },
 }

@@ -21,8 +21,10 @@ use crate::raftpb::Priority;
 use crate::requests::{RequestError, Response};
 use crate::runtime::clock;
 use crate::runtime::stop::Closing;
+use crate::snapshot::SnapshotSource;
 use crate::sync::cooperation::spend_budget;
 use crate::sync::{Mutex, Presence};
+use crate::transfer::SnapshotHandle;
 use crate::transport::{Transport, UntilUp, send_result};
 
 /// Sends an engine's messages, and manages its peers. Clones refer to the same transport, and any thread or task may use them.
@@ -138,6 +140,29 @@ impl Peers {
         timeout: Duration,
     ) -> Result<Response, RequestError> {
         self.transport.request(to, priority.into(), body, timeout)
+    }
+
+    /// Sends a file of any size with a small message, such as a snapshot with its metadata, and never blocks. The peer gets both as
+    /// [`Input::File`](crate::Input::File), or neither. [The manual](crate::manual::files) has the rules.
+    ///
+    /// The handle has the outcome, which is `Ok` once the peer's engine has confirmed the file. Await it in another task, or call
+    /// `outcome` at each tick. After a failure, a call with the same message and the same source resumes the transfer.
+    ///
+    /// ```no_run
+    /// # async fn run(peers: raftring::Peers) -> Result<(), Box<dyn std::error::Error>> {
+    /// use raftring::snapshots::FileSource;
+    ///
+    /// peers.send_file(2, "snapshot at index 500", FileSource::open("snapshot-500")?).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn send_file(
+        &self,
+        to: impl Into<MemberId>,
+        message: impl Into<Bytes>,
+        source: impl SnapshotSource,
+    ) -> SnapshotHandle {
+        self.transport.send_file(to, message, source)
     }
 
     /// Delivers what was sent to connected peers, and stops the transport. The engine's `recv` then returns `None`.

@@ -25,6 +25,7 @@ use crate::requests::Responder;
 use crate::rules::Rule;
 use crate::sync::cooperation::spend_budget;
 use crate::sync::{Completion, Mutex, Presence, Waiter};
+use crate::transfer::ReceivedFile;
 
 /// The core stops reading while this many messages of one priority, or of their bytes, wait here. Requests count too,
 /// and are refused once they have that many bytes by themselves.
@@ -116,6 +117,13 @@ impl<T> State<T> {
         }
         queue.counts.events += 1;
         queue.inputs.push_back(event);
+    }
+
+    /// Such an event waits until the engine has learnt of the restart that has brought this process.
+    fn push_event_of_process(&mut self, peer: MemberId, priority: Priority, event: Input<T>) {
+        let Some(held) = self.restarts.held(peer) else { return self.push_event(event) };
+        held.retain(|(_, other)| !is_same_event(other, &event));
+        held.push((priority, event));
     }
 
     fn push_local(&mut self, input: T) -> Result<(), T> {
@@ -256,6 +264,7 @@ fn is_same_event<T>(one: &Input<T>, other: &Input<T>) -> bool {
         Input::Unreachable { peer, .. }
         | Input::Restarted { peer }
         | Input::Removed { by: peer }
+        | Input::File { from: peer, .. }
         | Input::DuplicateId { peer, .. } => Some((peer, None)),
         _ => None,
     };
@@ -298,11 +307,14 @@ impl<T: Send + 'static> Engine for InputQueue<T> {
     }
 
     fn report_connected(&self, peer: MemberId, priority: Priority) {
-        let _ =
-            self.post(Input::Connected { peer, priority }, |state, event| match state.restarts.held(peer) {
-                Some(held) => held.push((priority, event)),
-                None => state.push_event(event),
-            });
+        let event = Input::Connected { peer, priority };
+        let _ = self.post(event, |state, event| state.push_event_of_process(peer, priority, event));
+    }
+
+    /// A file takes the place of an earlier one that still waits, because its sender has given that up.
+    fn receive_file(&self, from: MemberId, message: Bytes, file: ReceivedFile) {
+        let event = Input::File { from, message, file };
+        let _ = self.post(event, |state, event| state.push_event_of_process(from, Priority::Bulk, event));
     }
 }
 

@@ -48,8 +48,9 @@ pub(crate) struct ReadyInputs<T> {
 impl<T: Send + 'static> ReadyInputs<T> {
     /// Starts a transport with its own core. That core seldom has work, so it does not poll.
     pub(super) fn start(config: Config) -> Result<Self, StartError> {
-        Self::start_with(config, |config, application| {
+        Self::start_with(config, |mut config, application| {
             let mut settings = CoresConfig::unpinned(1);
+            settings.snapshot_bytes_per_second_max = config.file_bytes_per_second_max.take();
             settings.spin = Spin::Never;
             Transport::start_valid(config, &Cores::start(&settings)?, application)
         })

@@ -30,7 +30,7 @@ pub(super) struct Queues {
     pub(super) is_ready_empty: [bool; 2],
 }
 
-/// The requests and the `Connected` of the newest process, with their priorities.
+/// The requests, the file and the `Connected` of the newest process, with their priorities.
 pub(super) type Held<T> = Vec<(Priority, Input<T>)>;
 
 /// What the caller adds to the input queue.

@@ -46,6 +46,7 @@ struct Last {
 #[derive(Debug)]
 struct Totals {
     sums: Mutex<Sums>,
+    lags: Mutex<Vec<(MemberId, u64)>>,
     ticks: Counter,
     syncs: Histogram<16>,
     rounds: Histogram<16>,
@@ -67,6 +68,13 @@ impl MemberMetrics {
     /// Sets the gauges, and counts a leader change if the member knows the leader of a new term.
     pub fn report(&self, state: MemberState) {
         self.0.replace(Some(state));
+    }
+
+    /// Sets by how many entries each follower is behind the leader's log. Call it at each tick, and with an empty list while the
+    /// member does not lead. It is for an engine, whose acks the transport cannot read.
+    pub fn report_lags<I: Into<MemberId>>(&self, lags: impl IntoIterator<Item = (I, u64)>) {
+        let lags = Vec::from_iter(lags.into_iter().map(|(follower, entries)| (follower.into(), entries)));
+        *self.0.totals.lags.lock() = lags;
     }
 
     /// Removes the member from the gauges, because it has stopped.
@@ -97,7 +105,12 @@ impl MemberMetrics {
     }
 
     pub(super) fn export(&self, families: &mut Families, local: MemberId) {
-        let Totals { sums, ticks, syncs, rounds } = &*self.0.totals;
+        let Totals { sums, lags, ticks, syncs, rounds } = &*self.0.totals;
+        let help = "Entries of the leader's log that a follower has not acked.";
+        families.begin(Kind::Gauge, "raftring_follower_lag_entries", &["Local", "To"], help);
+        for (follower, entries) in &*lags.lock() {
+            families.sample([&local, follower], Value::Level(*entries as f64));
+        }
         let sums = *sums.lock();
         let mut export = |kind, name, help, value: Option<Value>| {
             families.begin(kind, name, &["Local"], help);
@@ -187,6 +200,12 @@ impl Sums {
 impl Default for Totals {
     fn default() -> Self {
         let seconds = || Histogram::new(&ROUND_TRIP_SECONDS);
-        Self { sums: Mutex::default(), ticks: Counter::new(), syncs: seconds(), rounds: seconds() }
+        Self {
+            sums: Mutex::default(),
+            lags: Mutex::default(),
+            ticks: Counter::new(),
+            syncs: seconds(),
+            rounds: seconds(),
+        }
     }
 }

@@ -1,5 +1,5 @@
 //! Serves `POST /raft/snapshot`: reads the message, persists the database in the application's sink, then
-//! passes the message to raft ("Snapshots: the receiver" in [the protocol](crate::manual::protocol)).
+//! passes the message to raft, or the file to the engine ("Snapshots: the receiver" in [the protocol](crate::manual::protocol)).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -17,15 +17,19 @@ use crate::proto::codec::screen;
 use crate::proto::handshake::{Refusal, write_snapshot_offset};
 use crate::proto::http::head::RequestHead;
 use crate::proto::snapshot::{
-    NoSlot, SinkFailure, SnapshotIdentity, SnapshotReceiver, SnapshotStep, parse_offset,
+    ENGINE_TAKES_NO_SNAPSHOTS, NoSlot, SinkFailure, SnapshotIdentity, SnapshotReceiver, SnapshotStep,
+    parse_offset,
 };
 use crate::raft::{Origin, Raft, Via};
 use crate::raftpb::{ClassCounts, Message, MessageType};
 use crate::runtime::clock::now_unix_s;
-use crate::snapshot::{SinkError, SnapshotSink};
+use crate::snapshot::{SinkError, SnapshotFolder, SnapshotSink};
 use crate::transfer::{
-    Ended, LOCAL_WAIT, PART_BYTES_MIN, PartialSnapshot, Receiving, Slot, SlotKind, StallTimeout, WriteBehind,
+    Ended, LOCAL_WAIT, OwnedFile, PART_BYTES_MIN, PartialSnapshot, Receiving, Slot, SlotKind, StallTimeout,
+    WriteBehind,
 };
+
+type OpenedSink = Result<Box<dyn SnapshotSink>, SinkError>;
 
 const UNKNOWN_SENDER: MemberId = MemberId(0);
 
@@ -93,7 +97,9 @@ impl Served<'_> {
         let (peer, recipient) = addressed.inspect_err(|_| {
             metrics.snapshot_receive_failures.add(1);
         })?;
-        if !message.is(MessageType::MsgSnap) {
+        if message.is_head_of_file() {
+            receiver.expect_file(offset);
+        } else if !message.is(MessageType::MsgSnap) {
             metrics.snapshot_receive_failures.add(1);
             return Err(Refusal::SnapshotType);
         }
@@ -159,21 +165,9 @@ impl Served<'_> {
         message: Message,
     ) -> Result<(), Refusal> {
         let endpoint = self.endpoint;
-        let from = MemberId(message.from());
         let sender = receipt.receiving.peer;
-        let config = &endpoint.shared.config;
-        let screened = match &receipt.recipient.group {
-            Some(group) => group.screen(&message, sender, config),
-            None => screen(&message, config.id, sender),
-        };
-        if let Err(implausible) = screened {
-            // Raft would refuse the message too, but only after gigabytes were written.
-            let reason = RejectReason::Implausible(implausible);
-            endpoint.report_rejected(sender, ClassCounts::of(message.class(), 1), reason);
-            return Err(Refusal::SnapshotProcess(implausible.to_string()));
-        }
-        if receipt.recipient.raft.is_id_removed(from) {
-            return Err(Refusal::SnapshotProcess("cannot process message from removed member".to_owned()));
+        if let Recipient::Raft { raft, group } = &receipt.recipient {
+            endpoint.screen_snapshot(&message, sender, &**raft, group.as_deref())?;
         }
         let over = || endpoint.is_stopping();
         let timeout = StallTimeout {
@@ -182,13 +176,13 @@ impl Served<'_> {
             over: &over,
             stall_timeout: endpoint.shared.config.snapshot_stall_timeout,
         };
-        let mut behind = receipt.open(&message, &timeout).await?;
+        let (mut behind, file) = receipt.open(&message, &timeout).await?;
         receiver.body.handle_own_wait(Instant::now());
         match self.fill(receiver, receipt, &mut behind, &timeout).await {
             Ok(()) => saved(timeout.unless_over(behind.commit()).await)?,
             Err(refusal) => {
                 if receiver.body.is_cut() && !over() {
-                    receipt.keep(behind, &message, &timeout).await;
+                    receipt.keep(behind, file, &message, &timeout).await;
                 }
                 return Err(refusal);
             }
@@ -196,9 +190,13 @@ impl Served<'_> {
         receipt.metrics.received_bytes.add(receipt.bytes());
         // The sender may have been displaced during the transfer.
         self.admit_process(request).await?;
+        let Recipient::Raft { raft, .. } = &receipt.recipient else {
+            let file = file.ok_or(Refusal::SnapshotOffset)?;
+            return self.deliver_file(&message, file, receipt.offset + receipt.bytes()).await;
+        };
         let origin = Origin { peer: sender, via: Via::Snapshot, proposals: false };
         let mut batch = vec![message];
-        receipt.recipient.raft.process(origin, &mut batch);
+        raft.process(origin, &mut batch);
         if batch.is_empty() {
             Ok(())
         } else {
@@ -261,29 +259,61 @@ fn announced(request: &RequestHead<'_>, bytes_max: u64) -> Result<(Option<Snapsh
     }
 }
 
-/// The recipient of a snapshot: the transport's own raft, or a group's raft.
-struct Recipient {
-    raft: Arc<dyn Raft>,
-    group: Option<Arc<OpenGroup>>,
+#[derive(Clone)]
+enum Recipient {
+    /// The transport's own raft, or a group's raft.
+    Raft { raft: Arc<dyn Raft>, group: Option<Arc<OpenGroup>> },
+    /// An engine, with the folder for its files.
+    Engine(SnapshotFolder),
 }
 
 impl Endpoint {
     /// Finds the recipient, and unwraps the message if it belongs to a group.
     fn recipient(&self, message: &mut Message) -> Result<Recipient, Refusal> {
         let shared = &self.shared;
+        if message.is_head_of_file() {
+            return self.admit_file(message).map(Recipient::Engine);
+        }
         let Some((id, of_replica)) = message.take_from_group() else {
             let raft = shared
                 .application
                 .raft()
-                .ok_or_else(|| Refusal::SnapshotProcess("an engine takes no snapshots".to_owned()))?;
-            return Ok(Recipient { raft: Arc::clone(raft), group: None });
+                .ok_or_else(|| Refusal::SnapshotProcess(ENGINE_TAKES_NO_SNAPSHOTS.to_owned()))?;
+            return Ok(Recipient::Raft { raft: Arc::clone(raft), group: None });
         };
+        if of_replica.is_head_of_file() {
+            return Err(Refusal::SnapshotType);
+        }
         *message = of_replica;
         let Some(group) = shared.groups.get(id) else {
             shared.application.raft().inspect(|raft| raft.unknown_group(id, message));
             return Err(Refusal::SnapshotProcess(format!("group {} is not open", id.0)));
         };
-        Ok(Recipient { raft: Arc::clone(&group.raft), group: Some(group) })
+        Ok(Recipient::Raft { raft: Arc::clone(&group.raft), group: Some(group) })
+    }
+
+    /// Raft would refuse these messages too, but only after gigabytes were written.
+    fn screen_snapshot(
+        &self,
+        message: &Message,
+        sender: MemberId,
+        raft: &dyn Raft,
+        group: Option<&OpenGroup>,
+    ) -> Result<(), Refusal> {
+        let config = &self.shared.config;
+        let screened = match group {
+            Some(group) => group.screen(message, sender, config),
+            None => screen(message, config.id, sender),
+        };
+        if let Err(implausible) = screened {
+            let reason = RejectReason::Implausible(implausible);
+            self.report_rejected(sender, ClassCounts::of(message.class(), 1), reason);
+            return Err(Refusal::SnapshotProcess(implausible.to_string()));
+        }
+        if raft.is_id_removed(MemberId(message.from())) {
+            return Err(Refusal::SnapshotProcess("cannot process message from removed member".to_owned()));
+        }
+        Ok(())
     }
 }
 
@@ -303,8 +333,12 @@ struct Receipt<'a> {
 
 impl Receipt<'_> {
     /// Opens a new sink of the application, or reuses the sink of an interrupted transfer if the sender
-    /// resumes at exactly its offset.
-    async fn open(&self, message: &Message, timeout: &StallTimeout<'_>) -> Result<WriteBehind, Refusal> {
+    /// resumes at exactly its offset. For an engine it also returns the file.
+    async fn open(
+        &self,
+        message: &Message,
+        timeout: &StallTimeout<'_>,
+    ) -> Result<(WriteBehind, Option<OwnedFile>), Refusal> {
         let shared = &self.endpoint.shared;
         let part = shared.incoming.take(self.receiving.peer, self.identity, self.offset);
         if self.offset > 0 {
@@ -312,19 +346,37 @@ impl Receipt<'_> {
                 (part.index, part.term) == (message.snapshot_index(), message.snapshot_term())
             };
             let part = part.filter(is_the_same).ok_or(Refusal::SnapshotOffset)?;
-            return Ok(WriteBehind::resume(part.sink));
+            return Ok((WriteBehind::resume(part.sink), part.file));
         }
-        let raft = Arc::clone(&self.recipient.raft);
-        let message = message.clone();
-        let is_empty = self.recipient.group.is_some() && self.receiving.size == Some(0);
-        let make =
-            move || if is_empty { Ok(Box::new(NoDatabase) as _) } else { raft.snapshot_sink(&message) };
+        drop(part);
         let helpers = self.endpoint.cores.snapshots().helpers(shared.config.snapshot_low_priority);
-        saved(timeout.limit(WriteBehind::open(helpers, make)).await).map_err(SinkFailure::mark_not_opened)
+        let mut file = None;
+        let make: Box<dyn FnOnce() -> OpenedSink + Send> = match self.recipient.clone() {
+            Recipient::Raft { group: Some(_), .. } if self.receiving.size == Some(0) => {
+                Box::new(|| Ok(Box::new(NoDatabase)))
+            }
+            Recipient::Raft { raft, .. } => {
+                let message = message.clone();
+                Box::new(move || raft.snapshot_sink(&message))
+            }
+            Recipient::Engine(folder) => {
+                let (name, size) = (Arc::new(folder.name_file()), message.index());
+                file = Some(OwnedFile::new(Arc::clone(&helpers), &name));
+                Box::new(move || Ok(Box::new(folder.sink_of_file(name, size)?)))
+            }
+        };
+        let opened = saved(timeout.limit(WriteBehind::open(helpers, make)).await);
+        Ok((opened.map_err(SinkFailure::mark_not_opened)?, file))
     }
 
     /// Keeps the received part, so that the sender can resume the transfer.
-    async fn keep(&self, behind: WriteBehind, message: &Message, timeout: &StallTimeout<'_>) {
+    async fn keep(
+        &self,
+        behind: WriteBehind,
+        file: Option<OwnedFile>,
+        message: &Message,
+        timeout: &StallTimeout<'_>,
+    ) {
         let from = self.receiving.peer;
         let bytes = self.receiving.bytes.load(Ordering::Relaxed);
         let time = self.endpoint.shared.config.snapshot_resume_time;
@@ -337,7 +389,7 @@ impl Receipt<'_> {
             let index = message.snapshot_index();
             let term = message.snapshot_term();
             let until = Instant::now() + time;
-            let part = PartialSnapshot { from, index, term, identity, sink, bytes, until };
+            let part = PartialSnapshot { from, index, term, identity, sink, file, bytes, until };
             self.endpoint.shared.incoming.keep(part);
         }
     }

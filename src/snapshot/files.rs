@@ -4,6 +4,7 @@
 //! ```text
 //!   0000000000000010.3.snap.db.part      is being written; removed if it fails, and at the start
 //!   0000000000000010.snap.db             whole and durable, named by its index
+//!   file.4.snap.db.part                  the file of an engine, which keeps this name until the engine moves it
 //! ```
 
 use std::fs::{self, File, OpenOptions};
@@ -12,6 +13,7 @@ use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::SystemTime;
 
 use rustix::fs::statvfs;
 
@@ -37,7 +39,7 @@ const PART: &str = ".snap.db.part";
 /// file.
 static NEXT_PART: AtomicU64 = AtomicU64::new(0);
 
-/// A directory that stores received snapshot databases. Clones share it. Each process needs its own
+/// A directory that stores received snapshot databases, or the files of an engine. Clones share it. Each process needs its own
 /// directory. A new directory gets mode 0700, and each file 0600.
 #[derive(Clone, Debug)]
 pub struct SnapshotFolder {
@@ -80,11 +82,33 @@ impl SnapshotFolder {
     /// # Errors
     /// If the disk is full, or the file cannot be created.
     pub fn sink(&self, index: u64) -> Result<FileSink, SinkError> {
-        self.check_space()?;
+        self.create(Arc::new(self.name_part(&format!("{index:016x}"))), Some(self.file(index)), 0)
+    }
+
+    /// Chooses the name of an engine's next file, without touching the disk.
+    pub(crate) fn name_file(&self) -> TemporaryFile {
+        self.name_part("file")
+    }
+
+    /// Creates an engine's file, if the disk has room for this size.
+    pub(crate) fn sink_of_file(&self, file: Arc<TemporaryFile>, size: u64) -> Result<FileSink, SinkError> {
+        self.create(file, None, size)
+    }
+
+    fn name_part(&self, prefix: &str) -> TemporaryFile {
         let number = NEXT_PART.fetch_add(1, Ordering::Relaxed);
-        let part = self.path.join(format!("{index:016x}.{number}{PART}"));
-        let file = OpenOptions::new().write(true).create_new(true).mode(FILE_MODE).open(&part)?;
-        Ok(FileSink { folder: self.clone(), file, part, path: self.file(index), unsynced: 0 })
+        TemporaryFile(self.path.join(format!("{prefix}.{number}{PART}")))
+    }
+
+    fn create(
+        &self,
+        part: Arc<TemporaryFile>,
+        path: Option<PathBuf>,
+        size: u64,
+    ) -> Result<FileSink, SinkError> {
+        self.check_space(size)?;
+        let file = OpenOptions::new().write(true).create_new(true).mode(FILE_MODE).open(part.path())?;
+        Ok(FileSink { folder: self.clone(), file, part, path, unsynced: 0 })
     }
 
     /// Returns the path of the database of the snapshot at `index`, if it was received.
@@ -92,12 +116,12 @@ impl SnapshotFolder {
         self.path.join(format!("{index:016x}.snap.db"))
     }
 
-    fn check_space(&self) -> Result<(), SinkError> {
+    fn check_space(&self, needed: u64) -> Result<(), SinkError> {
         let disk = statvfs(&*self.path).map_err(io::Error::from)?;
         let (free, all) =
             (disk.f_bavail.saturating_mul(disk.f_frsize), disk.f_blocks.saturating_mul(disk.f_frsize));
         let reserve = self.free_bytes_min.max((all / 100).saturating_mul(self.free_percent_min));
-        if free < reserve { Err(SinkError::Space) } else { Ok(()) }
+        if free < reserve.saturating_add(needed) { Err(SinkError::Space) } else { Ok(()) }
     }
 }
 
@@ -107,8 +131,9 @@ impl SnapshotFolder {
 pub struct FileSink {
     folder: SnapshotFolder,
     file: File,
-    part: PathBuf,
-    path: PathBuf,
+    part: Arc<TemporaryFile>,
+    /// The final name, which the file of an engine lacks.
+    path: Option<PathBuf>,
     unsynced: u64,
 }
 
@@ -119,33 +144,44 @@ impl SnapshotSink for FileSink {
         if self.unsynced >= SYNC_BYTES {
             self.unsynced = 0;
             self.file.sync_data()?;
-            self.folder.check_space()?;
+            self.folder.check_space(0)?;
         }
         Ok(())
     }
 
     fn commit(self: Box<Self>) -> Result<(), SinkError> {
         self.file.sync_all()?;
-        if !self.path.try_exists()? {
-            fs::rename(&self.part, &self.path)?;
+        let Some(path) = &self.path else { return Ok(()) };
+        if !path.try_exists()? {
+            fs::rename(self.part.path(), path)?;
         }
         File::open(&self.folder.path)?.sync_all()?;
         Ok(())
     }
 }
 
-impl Drop for FileSink {
-    fn drop(&mut self) {
-        // After a commit the file has its final name, and there is nothing to remove.
-        let _ = fs::remove_file(&self.part);
+/// A name whose file is removed when this is dropped, unless it was renamed.
+#[derive(Debug)]
+pub(crate) struct TemporaryFile(PathBuf);
+
+impl TemporaryFile {
+    pub(crate) fn path(&self) -> &Path {
+        &self.0
     }
 }
 
-/// Sends a database from a file, which must not change any more.
+impl Drop for TemporaryFile {
+    fn drop(&mut self) {
+        let _ = fs::remove_file(&self.0);
+    }
+}
+
+/// Sends a database from a file, which must not change any more: otherwise the transfer fails. It may be renamed or deleted.
 #[derive(Debug)]
 pub struct FileSource {
     file: File,
     size: u64,
+    modified: SystemTime,
     tag: Vec<u8>,
 }
 
@@ -164,7 +200,7 @@ impl FileSource {
         let marks = [meta.dev(), meta.ino(), meta.size(), meta.mtime() as u64, meta.mtime_nsec() as u64];
         let changed = [meta.ctime() as u64, meta.ctime_nsec() as u64];
         let tag = marks.iter().chain(&changed).flat_map(|mark| mark.to_be_bytes()).collect();
-        Ok(Self { file, size: meta.size(), tag })
+        Ok(Self { file, size: meta.size(), modified: meta.modified()?, tag })
     }
 }
 
@@ -174,7 +210,11 @@ impl SnapshotSource for FileSource {
     }
 
     fn read_at(&mut self, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
-        self.file.read_at(buffer, offset)
+        let count = self.file.read_at(buffer, offset)?;
+        if count == 0 && offset == self.size && self.file.metadata()?.modified()? != self.modified {
+            return Err(io::Error::other("the file has changed while it was sent"));
+        }
+        Ok(count)
     }
 
     fn tag(&self) -> Option<Vec<u8>> {
@@ -269,7 +309,7 @@ mod tests {
         let (committed, dropped, last) = (sink(), sink(), sink());
         assert!(committed.commit().is_err(), "its file was removed");
         drop(dropped);
-        assert!(!last.path.exists());
+        assert!(!last.folder.file(7).exists());
         last.commit().expect("saved");
         assert_eq!(scratch.names(), ["0000000000000007.snap.db"]);
     }

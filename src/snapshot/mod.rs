@@ -9,18 +9,29 @@ use thiserror::Error;
 
 #[cfg(feature = "io")]
 mod files;
+mod memory;
 
 #[cfg(feature = "io")]
+pub(crate) use files::TemporaryFile;
+#[cfg(feature = "io")]
 pub use files::{FileSink, FileSource, SnapshotFolder};
+pub use memory::{ChunkSource, MemorySource};
 
-/// A database to send with a snapshot. [`FileSource`](crate::FileSource) sends a file.
+/// A database to send with a snapshot, or the file of an engine. [`FileSource`](crate::FileSource) sends a file,
+/// [`MemorySource`] bytes in memory, and [`ChunkSource`] what is made while it is sent.
 ///
-/// Methods are called on helper threads and may block, except `size` and `tag`, which are called on the thread that
+/// `read_at` is called on helper threads and may block. The other methods are called on the thread that
 /// sends the snapshot. The source is dropped when the transfer has ended.
 pub trait SnapshotSource: Send + 'static {
     /// Returns the size of the database in bytes. It is called once; the transfer fails if the source then returns
     /// more or fewer bytes.
     fn size(&self) -> u64;
+
+    /// Returns false if the size is not known in advance. `size` and `tag` are not called then, and the source is read once, in
+    /// order, until it ends.
+    fn knows_size(&self) -> bool {
+        true
+    }
 
     /// Reads into `buffer`, beginning at `offset`. Returns the number of bytes read, which is 0 only at the end.
     ///

@@ -14,7 +14,7 @@ use crate::runtime::core::Core;
 use crate::sync::cooperation::cooperate;
 use crate::sync::{Completion, Waiter};
 
-/// The handle of an outgoing snapshot: reports its progress and outcome, and can cancel it. Clones refer to
+/// The handle of an outgoing snapshot or file: reports its progress and outcome, and can cancel it. Clones refer to
 /// the same snapshot. Dropping the handle does not cancel the transfer.
 ///
 /// The handle is a future of the outcome, for any runtime. To read the progress meanwhile, await
@@ -30,7 +30,8 @@ type Outcome = Result<(), SnapshotError>;
 pub(crate) struct Sending {
     pub(crate) peer: MemberId,
     pub(crate) index: u64,
-    pub(crate) size: u64,
+    /// `None` if the source does not know it.
+    pub(crate) size: Option<u64>,
     pub(crate) sent: AtomicU64,
     cancelled: AtomicBool,
     outcome: Arc<Completion<Outcome>>,
@@ -43,16 +44,16 @@ impl SnapshotHandle {
         self.sending.peer
     }
 
-    /// Returns the index of the snapshot.
+    /// Returns the index of the snapshot, or 0 for the file of an engine.
     #[must_use]
     pub fn index(&self) -> u64 {
         self.sending.index
     }
 
-    /// Returns the size of the database in bytes.
+    /// Returns the size of the database in bytes, or 0 if its source does not know it.
     #[must_use]
     pub fn size(&self) -> u64 {
-        self.sending.size
+        self.sending.size.unwrap_or(0)
     }
 
     /// Returns how many bytes of the database were written to the connection. After a resume this includes
@@ -95,7 +96,7 @@ impl std::fmt::Debug for SnapshotHandle {
             .field("peer", &self.sending.peer)
             .field("index", &self.sending.index)
             .field("sent", &self.sent())
-            .field("size", &self.sending.size)
+            .field("size", &self.size())
             .field("outcome", &self.outcome())
             .finish()
     }
@@ -115,7 +116,7 @@ pub(crate) struct CompletionGuard {
 }
 
 impl CompletionGuard {
-    pub(crate) fn new(raft: Option<&Arc<dyn Raft>>, peer: MemberId, index: u64, size: u64) -> Self {
+    pub(crate) fn new(raft: Option<&Arc<dyn Raft>>, peer: MemberId, index: u64, size: Option<u64>) -> Self {
         let sending = Sending {
             peer,
             index,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
+use super::OwnedFile;
 use super::files::HeldSink;
 use crate::id::MemberId;
 use crate::proto::snapshot::SnapshotIdentity;
@@ -19,7 +20,7 @@ const PARTS_MAX: usize = 2;
 pub struct SnapshotProgress {
     /// The sender.
     pub peer: MemberId,
-    /// The index of the snapshot.
+    /// The index of the snapshot, or 0 for the file of an engine.
     pub index: u64,
     /// Bytes of the database received so far.
     pub bytes: u64,
@@ -47,6 +48,8 @@ pub(crate) struct PartialSnapshot {
     pub(crate) term: u64,
     pub(crate) identity: SnapshotIdentity,
     pub(crate) sink: HeldSink,
+    /// What the sink writes, if this is the file of an engine.
+    pub(crate) file: Option<OwnedFile>,
     pub(crate) bytes: u64,
     pub(crate) until: Instant,
 }

@@ -15,6 +15,7 @@
 mod files;
 mod handle;
 mod incoming;
+mod received;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -24,6 +25,8 @@ pub use handle::SnapshotHandle;
 pub(crate) use handle::{CompletionGuard, Sending};
 pub use incoming::SnapshotProgress;
 pub(crate) use incoming::{Incoming, PartialSnapshot, Receiving};
+pub(crate) use received::OwnedFile;
+pub use received::ReceivedFile;
 
 use crate::id::MemberId;
 use crate::proto::limiter::{NoSlot, Slots};

@@ -18,6 +18,8 @@ heavy=(
     alone:: containers:: duties:: joining:: mixed::a_ mixed::one_etcd mixed::two_etcd power:: restarts::a_member_away
     # The storage of the openraft adapters.
     a_power_cut_at_any_write the_storage_suite_of_openraft
+    # Minutes on a slow link.
+    of_4_mib_arrives_at_256_kbit
     # The dashboard's queries, a whole overview of perf, and the Redis example under load.
     dashboard:: an_overview_names_each_cause resources::a_ operations::counters_are_exact
 )
@@ -150,10 +152,19 @@ step_heavy_tests() {
 step_examples() {
     local example
     build_long_tests || return
-    for example in own_messages own_messages_on_tokio raft_rs_on_tokio two_members leader_on_cores three_nodes many_groups three_members \
+    for example in own_messages own_messages_on_tokio two_members leader_on_cores three_nodes many_groups three_members \
         changeover changeover_09; do
         step "example $example" timeout 900 "$target/debug/examples/$example"
     done
+}
+
+# This package needs raft-rs's other codec, so it has its own build. `--all` adds the joins with a large state.
+step_raft_rs_server() {
+    local package=(--manifest-path examples/raft_rs_on_tokio/Cargo.toml --locked --target-dir "$target")
+    has_protoc || return 0
+    step "format of the raft-rs server" cargo fmt "${package[@]:0:2}" --check
+    step "the raft-rs server" cargo test "${package[@]}"
+    [ "$all" = 0 ] || step "the raft-rs server with a large state" cargo test "${package[@]}" --release -- --ignored --test-threads 1
 }
 
 step_benchmarks() {

@@ -13,6 +13,7 @@ use raftring::{MemberId, PeerError, RequestError, StreamKind};
 use serde::de::DeserializeOwned;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncSeek, AsyncSeekExt};
 
+use crate::part_size::PartSize;
 use crate::wire::{self, Unsendable};
 use crate::{Network, Pipeline, Version};
 
@@ -24,7 +25,7 @@ const APPEND_TIMEOUT_MIN: Duration = Duration::from_secs(5);
 const PART_TIMEOUT_MIN: Duration = Duration::from_secs(5);
 const INSTALL_TIMEOUT_MIN: Duration = Duration::from_secs(60);
 
-/// The size of a part of a snapshot if openraft gives none.
+/// The largest part of a snapshot if openraft gives none.
 const PART_BYTES: usize = 1 << 20;
 
 /// The RPC client for one member.
@@ -205,8 +206,9 @@ impl<V: Version> Client<V> {
         let len = data.seek(SeekFrom::End(0)).await.map_err(unreadable)?;
         data.seek(SeekFrom::Start(0)).await.map_err(unreadable)?;
         let mut offset = 0;
+        let mut size = PartSize::new(wanted.unwrap_or(PART_BYTES));
         loop {
-            let (bytes_max, wanted) = (self.request_bytes_max(), wanted.unwrap_or(PART_BYTES));
+            let (bytes_max, wanted) = (self.request_bytes_max(), size.bytes());
             let mut part =
                 wire::encode_snapshot::<V>(transfer, offset, Some((vote, meta))).map_err(unsendable)?;
             let room = wanted.min(bytes_max.saturating_sub(part.len())).max(1) as u64;
@@ -224,7 +226,9 @@ impl<V: Version> Client<V> {
                 return Ok(self.call(StreamKind::Msgapp, Ok(part), timeout.max(INSTALL_TIMEOUT_MIN)).await?);
             }
             let timeout = time_limit(timeout.max(PART_TIMEOUT_MIN), left + part.len());
+            let began = Instant::now();
             let () = self.call(StreamKind::Msgapp, Ok(part), timeout).await?;
+            size.handle_answer(began.elapsed(), timeout);
             self.left.store(0, Ordering::Relaxed);
         }
     }

@@ -1,6 +1,7 @@
 //! What is the same in the tests for openraft 0.9 and 0.10. The test program that includes this has the types of its version.
 
 mod addresses;
+mod slow_link;
 
 use std::collections::BTreeMap;
 use std::net::TcpListener;

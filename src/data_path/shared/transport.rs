@@ -204,7 +204,7 @@ impl TransportShared {
     pub(crate) fn report_snapshots_lost(&self, core: &CoreShared, id: MemberId, count: usize) {
         for _ in 0..count {
             // The guard reports a failure on drop, even if a stopped core drops it.
-            let lost = CompletionGuard::new(self.application.raft(), id, 0, 0);
+            let lost = CompletionGuard::new(self.application.raft(), id, 0, None);
             core.run(move |_| drop(lost));
         }
     }

@@ -1,7 +1,7 @@
 //! The made-up message types with which a [`Frame`] passes for a Raft message.
 //!
-//! The wire needs two of them: a request or its answer is such a message, and so is the head of a group's snapshot. The public
-//! encoders and decoders take and return only messages, so they use all. No other code knows these numbers.
+//! The wire needs some of them: a request or its answer is such a message, and so is the head of a group's snapshot or of an
+//! engine's file. The public encoders and decoders take and return only messages, so they use all. No other code knows these numbers.
 
 use bytes::Bytes;
 
@@ -18,6 +18,9 @@ const FIRST_RPC: i32 = 64;
 
 /// The index of such a message is the number of the group, and its one response is the replica's message.
 const IN_GROUP: i32 = 70;
+
+/// The head of an engine's file. Its context is the engine's message, and its index the size of the file, or 0 if that is unknown.
+const FILE: i32 = 71;
 
 /// An engine's bytes. These never appear on the wire, and are far from the numbers that programs have made up.
 const URGENT: i32 = i32::MIN;
@@ -85,6 +88,15 @@ impl Frame {
 }
 
 impl Message {
+    /// `members` are the sender and the receiver.
+    pub(crate) fn head_of_file(members: [u64; 2], size: u64, of_engine: Bytes) -> Self {
+        Self { index: Some(size), context: Some(of_engine), ..head(FILE, members) }
+    }
+
+    pub(crate) fn is_head_of_file(&self) -> bool {
+        self.type_number() == FILE
+    }
+
     /// The group and the replica's message, if this message wraps those.
     pub(crate) fn of_group(&self) -> Option<(GroupId, &Self)> {
         match &self.responses[..] {

@@ -19,7 +19,9 @@ pub enum UnreachableReason {
     #[error("its host name cannot be resolved: check its URL")]
     Unresolved,
     /// It has not called `add_peer` for this member. That is usual for a moment while members start or join.
-    #[error("it has not added this member: call `add_peer` there")]
+    #[error(
+        "it has not added this member yet, as is usual during a join: if that lasts, call `add_peer` there"
+    )]
     NotAdded,
     /// It has another cluster ID.
     #[error("it belongs to another cluster: check its URL, and the cluster ID of both")]

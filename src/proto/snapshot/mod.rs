@@ -12,6 +12,7 @@
 //! must therefore not end its body, and a receiver accepts only an explicit end.
 
 mod compressed;
+mod file;
 mod identity;
 mod limits;
 mod receive;
@@ -21,6 +22,9 @@ mod sink_failure;
 pub use super::limiter::NoSlot;
 #[cfg(feature = "io")]
 pub(crate) use compressed::SnapshotCompressor;
+#[cfg(feature = "io")]
+pub(crate) use file::ENGINE_TAKES_NO_SNAPSHOTS;
+pub use file::FileRefusal;
 pub use identity::SnapshotIdentity;
 pub(crate) use identity::parse_offset;
 pub(crate) use limits::{RateLimit, Stall, answer_timeout};

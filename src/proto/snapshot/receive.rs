@@ -4,7 +4,8 @@
 use bytes::Bytes;
 
 use super::compressed::MARK;
-use super::{ENVELOPE_BYTES_MAX, PIECE_BYTES_MIN};
+use super::file::{CHECKSUM_BYTES, checksum};
+use super::{ENVELOPE_BYTES_MAX, FileRefusal, PIECE_BYTES_MIN};
 use crate::buf::{NoRoom, POSTED, Share};
 use crate::proto::codec::link::{COMPRESSED, HEAD_BYTES, OPAQUE, parse_head};
 use crate::proto::codec::{FrameLimits, decode_bare_message};
@@ -23,6 +24,8 @@ pub(crate) struct SnapshotReceiver {
     has_message: bool,
     /// How much of the database may still arrive.
     bytes_left: u64,
+    /// The offset of the next piece, if this is the [file](super::file) of an engine.
+    file_offset: Option<u64>,
     /// `Some` if the snapshot is [compressed](super::compressed).
     decompressor: Option<(Box<Decompressor>, Share)>,
 }
@@ -40,7 +43,12 @@ pub(crate) enum SnapshotStep {
 impl SnapshotReceiver {
     /// A database larger than `bytes_max` is rejected.
     pub(crate) const fn new(body: IncomingBody, bytes_max: u64) -> Self {
-        Self { body, has_message: false, bytes_left: bytes_max, decompressor: None }
+        Self { body, has_message: false, bytes_left: bytes_max, file_offset: None, decompressor: None }
+    }
+
+    /// The message was the head of a file, whose pieces follow from this offset on.
+    pub(crate) const fn expect_file(&mut self, offset: u64) {
+        self.file_offset = Some(offset);
     }
 
     /// Returns the next part of the received data.
@@ -49,7 +57,7 @@ impl SnapshotReceiver {
     /// The body is invalid or exceeds the size limit, or there is no memory for it.
     pub(crate) fn poll(&mut self) -> Result<SnapshotStep, Refusal> {
         let state = self.body.advance();
-        if self.has_message && self.decompressor.is_some() {
+        if self.has_message && (self.decompressor.is_some() || self.file_offset.is_some()) {
             return self.poll_frame(state);
         }
         if self.has_message {
@@ -105,22 +113,29 @@ impl SnapshotReceiver {
         }
     }
 
-    /// Like [`SnapshotReceiver::poll_database`], for a compressed snapshot.
+    /// Like [`SnapshotReceiver::poll_database`], for a compressed snapshot or a file.
     fn poll_frame(&mut self, state: Result<BodyState, String>) -> Result<SnapshotStep, Refusal> {
-        let invalid = || Refusal::SnapshotSave("a compressed frame is invalid".to_owned());
+        let is_file = self.file_offset.is_some();
+        let invalid = || match is_file {
+            true => FileRefusal::Damaged.response(),
+            false => Refusal::SnapshotSave("a compressed frame is invalid".to_owned()),
+        };
         let held = self.body.payload().len();
         let (size, kind, _) = parse_head(self.body.payload()).unwrap_or((0, OPAQUE, 0));
         if size > BODY_BYTES_MAX {
             return Err(invalid());
         }
-        if held < HEAD_BYTES + size {
+        let end = HEAD_BYTES + size;
+        let unit = end + self.file_offset.map_or(0, |_| CHECKSUM_BYTES);
+        if held < unit {
             return match state.map_err(Refusal::SnapshotSave)? {
-                BodyState::Open => self.body.make_room(HEAD_BYTES + size).map(|()| SnapshotStep::NeedsMore),
+                BodyState::Open => self.body.make_room(unit).map(|()| SnapshotStep::NeedsMore),
                 BodyState::Ended if held == 0 => Ok(SnapshotStep::End),
                 BodyState::Ended => Err(Refusal::SnapshotSave(UNEXPECTED_EOF.into())),
             };
         }
-        let body = self.body.take(HEAD_BYTES + size).slice(HEAD_BYTES..);
+        let frame = self.body.take(unit);
+        let body = frame.slice(HEAD_BYTES..end);
         let piece = match (kind, &mut self.decompressor) {
             (OPAQUE, _) => body,
             (COMPRESSED, Some((decompressor, _))) => {
@@ -133,6 +148,12 @@ impl SnapshotReceiver {
         };
         if piece.is_empty() {
             return Err(invalid());
+        }
+        if let Some(offset) = &mut self.file_offset {
+            if frame[end..] != checksum(*offset, &piece) {
+                return Err(FileRefusal::Damaged.response());
+            }
+            *offset += piece.len() as u64;
         }
         self.body.handle_progress(piece.len().saturating_sub(size));
         self.bytes_left = self.bytes_left.checked_sub(piece.len() as u64).ok_or(Refusal::SnapshotTooLarge)?;
@@ -148,6 +169,7 @@ mod tests {
     use crate::buf::Pool;
     use crate::proto::codec::{Dialect, VecSink, encode_message};
     use crate::proto::http::head::Framing;
+    use crate::proto::snapshot::SnapshotSender;
     use crate::raftpb::{MessageType, Snapshot, SnapshotMetadata};
 
     const TIMEOUT: Duration = Duration::from_secs(30);
@@ -189,6 +211,9 @@ mod tests {
             match receiver.poll() {
                 Ok(SnapshotStep::NeedsMore) => {}
                 Ok(SnapshotStep::Message(message, _)) => {
+                    if message.is_head_of_file() {
+                        receiver.expect_file(0);
+                    }
                     assert_eq!(got.message.replace(*message), None, "once");
                     continue;
                 }
@@ -309,6 +334,30 @@ mod tests {
         let got =
             receive(Framing::Chunked, &[&wire[..wire.len() - 3], b"X-A: b\r\n\r\n"].concat(), 99, u64::MAX);
         assert!(matches!(got.result, Err(Refusal::SnapshotSave(_))), "{:?}", got.result);
+    }
+
+    #[test]
+    fn a_file_with_any_flipped_bit_is_refused_and_no_wrong_byte_is_passed_on() {
+        let head = envelope(&Message::head_of_file([1, 2], 8, Bytes::from_static(b"note")));
+        let mut sender = SnapshotSender::new(None, 0, true);
+        let mut wire = sender.begin(Vec::new(), head.into()).to_vec();
+        let first_piece = wire.len();
+        for piece in ["DATA", "BASE"] {
+            wire.extend(sender.put(&Bytes::from(piece), None).expect("any size").to_vec());
+        }
+        let end = wire.len();
+        wire.extend(sender.finish().expect("any size").to_vec());
+        let got = receive(Framing::Chunked, &wire, 3, u64::MAX);
+        assert_eq!((&got.database[..], got.result), (&b"DATABASE"[..], Ok(())));
+
+        for bit in 8 * first_piece..8 * end {
+            let mut damaged = wire.clone();
+            damaged[bit / 8] ^= 1 << (bit % 8);
+            let got = receive(Framing::Chunked, &damaged, 3, u64::MAX);
+            assert!(b"DATABASE".starts_with(&got.database), "bit {bit}");
+            // The flags of a frame mean nothing, and the size of a chunk may have capital digits.
+            assert!(got.result.is_err() || got.database.len() == 8, "bit {bit}");
+        }
     }
 
     #[test]

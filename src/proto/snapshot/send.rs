@@ -2,18 +2,22 @@
 
 use bytes::Bytes;
 
-use super::SinkFailure;
-use super::parse_offset;
+use super::file::checksum;
+use super::{FileRefusal, SinkFailure, parse_offset};
 use crate::buf::Chain;
-use crate::proto::handshake::{Identity, loggable};
+use crate::proto::codec::link::{OPAQUE, frame_head};
+use crate::proto::handshake::{Identity, Refusal, loggable};
 use crate::proto::http::head::ResponseHead;
 use crate::proto::http::{CHUNK_TRAILER, LAST_CHUNK};
 
 /// One upload. The source declares its size once; the body is completed only if the size is correct.
 #[derive(Clone, Debug)]
 pub(crate) struct SnapshotSender {
-    size: u64,
+    /// `None` if the source does not know it.
+    size: Option<u64>,
     read: u64,
+    /// Each piece is a frame with a checksum.
+    is_file: bool,
 }
 
 /// The source does not have its declared size. The body must then not be ended.
@@ -37,29 +41,38 @@ pub enum SizeMismatch {
 
 impl SnapshotSender {
     /// A database of `size` bytes, sent from `offset` on, which must not be larger.
-    pub(crate) const fn new(size: u64, offset: u64) -> Self {
-        assert!(offset <= size, "the offset is beyond the end");
-        Self { size, read: offset }
+    pub(crate) fn new(size: Option<u64>, offset: u64, is_file: bool) -> Self {
+        assert!(offset <= size.unwrap_or(0), "the offset is beyond the end");
+        Self { size, read: offset, is_file }
     }
 
     /// The first bytes to write: the request's head, and the envelope as a chunk.
     pub(crate) fn begin(&self, head: Vec<u8>, envelope: Bytes) -> Chain {
-        chain([head.into()].into_iter().chain(chunk(envelope)))
+        chain([head.into()].into_iter().chain(chunk(vec![envelope])))
     }
 
-    /// The next `bytes` of the source, as a chunk. `wire` has them, also in compressed form, and must not be empty.
-    pub(crate) fn put(&mut self, bytes: usize, wire: Bytes) -> Result<Chain, SizeMismatch> {
-        self.read += bytes as u64;
-        if self.read > self.size {
-            return Err(SizeMismatch::Longer { declared: self.size });
+    /// The next piece of the source, which must not be empty, as a chunk. `frame` has it if the transfer is compressed.
+    pub(crate) fn put(&mut self, piece: &Bytes, frame: Option<Bytes>) -> Result<Chain, SizeMismatch> {
+        let offset = self.read;
+        self.read += piece.len() as u64;
+        if let Some(declared) = self.size.filter(|size| self.read > *size) {
+            return Err(SizeMismatch::Longer { declared });
         }
-        Ok(chain(chunk(wire)))
+        let mut parts = match frame {
+            Some(frame) => vec![frame],
+            None if self.is_file => {
+                vec![Bytes::copy_from_slice(&frame_head(OPAQUE, 0, piece.len())), piece.clone()]
+            }
+            None => vec![piece.clone()],
+        };
+        parts.extend(self.is_file.then(|| Bytes::copy_from_slice(&checksum(offset, piece))));
+        Ok(chain(chunk(parts)))
     }
 
     /// Ends the body after the source has ended.
     pub(crate) fn finish(&self) -> Result<Chain, SizeMismatch> {
-        if self.read < self.size {
-            return Err(SizeMismatch::Shorter { bytes: self.read, declared: self.size });
+        if let Some(declared) = self.size.filter(|size| self.read < *size) {
+            return Err(SizeMismatch::Shorter { bytes: self.read, declared });
         }
         Ok(chain([Bytes::from_static(LAST_CHUNK)]))
     }
@@ -71,9 +84,10 @@ fn chain(parts: impl IntoIterator<Item = Bytes>) -> Chain {
     chain
 }
 
-fn chunk(payload: Bytes) -> [Bytes; 3] {
-    assert!(!payload.is_empty(), "an empty chunk would end the body");
-    [format!("{:08x}\r\n", payload.len()).into(), payload, Bytes::from_static(CHUNK_TRAILER)]
+fn chunk(parts: Vec<Bytes>) -> impl Iterator<Item = Bytes> {
+    let size: usize = parts.iter().map(Bytes::len).sum();
+    assert!(size > 0, "an empty chunk would end the body");
+    [format!("{size:08x}\r\n").into()].into_iter().chain(parts).chain([Bytes::from_static(CHUNK_TRAILER)])
 }
 
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -90,7 +104,11 @@ pub(crate) enum SnapshotAnswer {
     /// [the protocol](crate::manual::protocol)).
     MemberRemoved,
     /// The receiver could not store the database.
-    SinkFailed { failure: SinkFailure, text: String },
+    SinkFailed {
+        failure: SinkFailure,
+        text: String,
+    },
+    FileRefused(FileRefusal),
     /// Any other response, also 200; escaped for logs.
     Refused(String),
 }
@@ -102,7 +120,7 @@ impl SnapshotAnswer {
 
     /// Interprets a response; `body` is its beginning, without framing, if [`SnapshotAnswer::needs_body`].
     /// Responses from another cluster are rejected, which etcd does not check.
-    pub(crate) fn of(head: &ResponseHead<'_>, body: &[u8], own: &Identity) -> Self {
+    pub(crate) fn of(head: &ResponseHead<'_>, body: &[u8], own: &Identity, is_file: bool) -> Self {
         let text = loggable(body.strip_suffix(b"\n").unwrap_or(body));
         if head.status == 412 {
             return Self::Refused(text);
@@ -110,7 +128,11 @@ impl SnapshotAnswer {
         if let Some(theirs) = own.other_cluster(head.headers.cluster_id) {
             return Self::Refused(format!("the response is from another cluster, \"{theirs}\""));
         }
+        if let Some(refusal) = FileRefusal::of_response(&text).filter(|_| is_file) {
+            return Self::FileRefused(refusal);
+        }
         match head.status {
+            410 if is_file && text == Refusal::RemovedMember.text() => Self::MemberRemoved,
             204 => Self::Taken { offset: head.headers.snapshot_offset.and_then(parse_offset) },
             // A 403 from a proxy, or from another service that now uses the port, names no cluster.
             403 if head.headers.cluster_id.is_some() => Self::MemberRemoved,
@@ -136,33 +158,36 @@ mod tests {
 
     #[test]
     fn the_envelope_and_each_piece_are_chunks() {
-        let mut sender = SnapshotSender::new(8, 0);
+        let mut sender = SnapshotSender::new(Some(8), 0, false);
         let begin = sender.begin(b"HEAD".to_vec(), Bytes::from_static(b"envelope"));
         assert_eq!(begin.to_vec(), b"HEAD00000008\r\nenvelope\r\n");
-        assert_eq!(sender.put(2, Bytes::from_static(b"DB")).expect("fits").to_vec(), b"00000002\r\nDB\r\n");
-        assert!(sender.put(6, Bytes::from_static(b"DATA12")).is_ok());
+        assert_eq!(
+            sender.put(&Bytes::from_static(b"DB"), None).expect("fits").to_vec(),
+            b"00000002\r\nDB\r\n"
+        );
+        assert!(sender.put(&Bytes::from_static(b"DATA12"), None).is_ok());
         assert_eq!(sender.finish().expect("whole").to_vec(), b"0\r\n\r\n");
     }
 
     /// `TestSnapshotSend`: if the source is shorter or longer, the body is not ended.
     #[test]
     fn a_source_with_a_wrong_size_never_completes_the_body() {
-        let mut sender = SnapshotSender::new(5, 0);
+        let mut sender = SnapshotSender::new(Some(5), 0, false);
         assert_eq!(sender.finish().err(), Some(SizeMismatch::Shorter { bytes: 0, declared: 5 }));
-        assert!(sender.put(4, Bytes::from_static(b"1234")).is_ok());
+        assert!(sender.put(&Bytes::from_static(b"1234"), None).is_ok());
         assert_eq!(sender.finish().err(), Some(SizeMismatch::Shorter { bytes: 4, declared: 5 }));
-        let longer = sender.put(2, Bytes::from_static(b"56"));
+        let longer = sender.put(&Bytes::from_static(b"56"), None);
         assert_eq!(longer.err(), Some(SizeMismatch::Longer { declared: 5 }));
-        assert!(SnapshotSender::new(0, 0).finish().is_ok(), "an empty database");
+        assert!(SnapshotSender::new(Some(0), 0, false).finish().is_ok(), "an empty database");
     }
 
     #[test]
     fn a_resumed_upload_counts_from_its_offset() {
-        let mut sender = SnapshotSender::new(5, 4);
+        let mut sender = SnapshotSender::new(Some(5), 4, false);
         assert!(sender.finish().is_err());
-        assert!(sender.put(1, Bytes::from_static(b"5")).is_ok());
+        assert!(sender.put(&Bytes::from_static(b"5"), None).is_ok());
         assert!(sender.finish().is_ok());
-        assert!(SnapshotSender::new(5, 5).finish().is_ok());
+        assert!(SnapshotSender::new(Some(5), 5, false).finish().is_ok());
     }
 
     fn judged(answer: &str) -> SnapshotAnswer {
@@ -176,7 +201,7 @@ mod tests {
         let (head, body) = answer.split_once("\r\n\r\n").expect("a head");
         let head = format!("{head}\r\n\r\n");
         let whole = HeadSearch::response().find(head.as_bytes()).expect("sound").expect("whole");
-        SnapshotAnswer::of(&ResponseHead::parse(whole).expect("sound"), body.as_bytes(), &own)
+        SnapshotAnswer::of(&ResponseHead::parse(whole).expect("sound"), body.as_bytes(), &own, false)
     }
 
     /// `TestPipelinePostBad`, `TestPipelinePostErrorc`: the same table.

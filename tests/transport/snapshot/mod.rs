@@ -5,7 +5,8 @@
 mod compressed;
 mod disk;
 mod ends;
-pub(crate) mod fixtures;
+pub(crate) mod files;
+mod fixtures;
 mod limits;
 pub(crate) mod receive;
 mod resume;

@@ -1,7 +1,7 @@
 //! Resuming interrupted transfers: a proxy between two transports cuts the connection.
 
 use std::io::{Read, Write};
-use std::net::{Shutdown, TcpListener, TcpStream};
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -10,22 +10,21 @@ use raftring::{CoresConfig, Event, SnapshotError, SnapshotStatus};
 use raftring_testkit::{Need, PATIENCE, skip, wait_until};
 
 use super::fixtures::{Bits, Two};
+use crate::common::NEVER;
 use crate::common::dead_endpoint::DeadEndpoint;
-use crate::common::{Member, NEVER};
 
 /// Forwards connections and cuts each one after `cut_after` bytes.
-struct Proxy {
-    url: String,
+pub(super) struct Proxy {
+    pub(super) address: SocketAddr,
     cut_after: Arc<AtomicU64>,
     /// Bytes forwarded by all connections.
     forwarded: Arc<AtomicU64>,
 }
 
 impl Proxy {
-    fn start(member: &Member) -> Self {
-        let to = member.address();
+    pub(super) fn to(to: SocketAddr) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-        let url = member.url_by(listener.local_addr().expect("bound"));
+        let address = listener.local_addr().expect("bound");
         let (cut_after, forwarded) = (Arc::new(AtomicU64::new(u64::MAX)), Arc::new(AtomicU64::new(0)));
         let of_thread = (Arc::clone(&cut_after), Arc::clone(&forwarded));
         std::thread::spawn(move || {
@@ -38,7 +37,12 @@ impl Proxy {
                 std::thread::spawn(move || forward(client, server, cut_after, &forwarded));
             }
         });
-        Self { url, cut_after, forwarded }
+        Self { address, cut_after, forwarded }
+    }
+
+    /// This applies to new connections.
+    pub(super) fn cut_after(&self, bytes: u64) {
+        self.cut_after.store(bytes, Ordering::SeqCst);
     }
 }
 
@@ -59,8 +63,8 @@ fn forward(mut client: TcpStream, mut server: TcpStream, cut_after: u64, forward
 /// Member 1 reaches member 2 through the proxy.
 fn behind_a_proxy(resume_time: Duration) -> (Two, Proxy) {
     let two = Two::start_with(&CoresConfig::default(), |config| config.snapshot_resume_time = resume_time);
-    let proxy = Proxy::start(&two.two);
-    two.one.transport().update_peer(2, [&proxy.url]).expect("a valid URL");
+    let proxy = Proxy::to(two.two.address());
+    two.one.transport().update_peer(2, [two.two.url_by(proxy.address)]).expect("a valid URL");
     (two, proxy)
 }
 
@@ -68,14 +72,14 @@ const LEN: usize = 20 << 20;
 const CUT: u64 = 12 << 20;
 
 fn cut_once(two: &Two, proxy: &Proxy, bits: &Bits) {
-    proxy.cut_after.store(CUT, Ordering::SeqCst);
+    proxy.cut_after(CUT);
     let error = two.send(1, bits.clone()).wait(PATIENCE).expect("an outcome").expect_err("it is cut");
     assert!(matches!(error, SnapshotError::Connection(_) | SnapshotError::Refused(_)), "{error:?}");
     wait_until("the receiver has noticed", || {
         two.receiver.count(|event| matches!(event, Event::SnapshotReceiveEnded { refusal: Some(_), .. })) == 1
             && two.two.transport().receiving_snapshots().is_empty()
     });
-    proxy.cut_after.store(u64::MAX, Ordering::SeqCst);
+    proxy.cut_after(u64::MAX);
     proxy.forwarded.store(0, Ordering::SeqCst);
 }
 
@@ -116,8 +120,8 @@ fn a_compressed_snapshot_resumes_with_a_new_history() {
     use rand::{RngExt, SeedableRng};
 
     let two = super::compressed::linked(&raftring::Compression::All, u64::MAX);
-    let proxy = Proxy::start(&two.two);
-    two.one.transport().update_peer(2, [&proxy.url]).expect("a valid URL");
+    let proxy = Proxy::to(two.two.address());
+    two.one.transport().update_peer(2, [two.two.url_by(proxy.address)]).expect("a valid URL");
     // Six bits of each byte are random, and the history is shorter than a repetition.
     let mut random = rand::rngs::SmallRng::seed_from_u64(0);
     let bytes = Vec::from_iter((0..1 << 20).map(|_| random.random_range(0..64))).repeat(LEN >> 20);
@@ -144,7 +148,7 @@ fn a_failed_retry_does_not_prevent_resuming() {
     let error =
         two.send(1, bits.clone()).wait(PATIENCE).expect("an outcome").expect_err("the connection is refused");
     assert!(matches!(error, SnapshotError::Connection(_)), "{error:?}");
-    two.one.transport().update_peer(2, [&proxy.url]).expect("a valid URL");
+    two.one.transport().update_peer(2, [two.two.url_by(proxy.address)]).expect("a valid URL");
     assert_eq!(two.send(1, bits.clone()).wait(PATIENCE), Some(Ok(())));
     two.assert_arrived(1, &bits.bytes);
     assert!(offset_of_second(&two) > CUT / 2);
