@@ -8,6 +8,7 @@ use raftring::{Cores, CoresConfig};
 use raftring_testkit::{is_isolated, run_isolated};
 
 use crate::Member;
+use crate::power_cuts::Follower;
 
 /// The snapshot needs 131 s, and more for the heartbeats beside it.
 const ARRIVAL_MAX: Duration = Duration::from_secs(600);

@@ -5,8 +5,8 @@
 mod compressed;
 mod disk;
 mod ends;
-pub(crate) mod files;
-mod fixtures;
+mod files;
+pub(crate) mod fixtures;
 mod limits;
 pub(crate) mod receive;
 mod resume;
