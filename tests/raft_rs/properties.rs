@@ -79,7 +79,8 @@ proptest! {
             Entry { index: Some(index), data: Some(vec![index as u8; *size].into()), ..Entry::default() }
         };
         let entries = Vec::from_iter((1..).zip(&sizes).map(entry));
-        let append = Message { r#type: Some(MessageType::MsgApp as i32), entries, ..Message::default() };
+        let head = Message { from: Some(1), to: Some(2), term: Some(1), ..Message::default() };
+        let append = Message { r#type: Some(MessageType::MsgApp as i32), entries, ..head };
         let theirs = to_raft_rs(append.clone()).expect("an append");
         prop_assert_eq!(theirs.entries.len(), sizes.len());
         for (theirs, ours) in theirs.entries.iter().zip(&append.entries) {

@@ -122,7 +122,8 @@ impl Engine {
             Input::Question { body, responder, .. } => self.answer(&body, responder)?,
             // This may be a leader that has joined while this member was away.
             Input::Unknown { member, urls } => self.peers.add_peer(member, urls)?,
-            Input::Removed { by: peer } | Input::Unreachable { peer, reason: UnreachableReason::DuplicateId } => {
+            Input::Removed { by: peer }
+            | Input::Unreachable { peer, reason: UnreachableReason::DuplicateId } => {
                 self.refused_by.insert(peer.into());
             }
             Input::Connected { peer, .. } => _ = self.refused_by.remove(&peer.into()),
@@ -245,11 +246,12 @@ impl Engine {
     /// A follower needs the entries that follow its snapshot. Without them it would get one snapshot after another.
     fn last_needless_index(&self) -> u64 {
         let is_alive = |id: &u64| self.heard_at.get(id).is_some_and(|at| at.elapsed() < SILENCE_MAX);
-        let positions = self.followers().filter(|(id, _)| is_alive(id)).map(|(_, progress)| match progress.state {
-            ProgressState::Snapshot => progress.pending_snapshot,
-            ProgressState::Probe => progress.next_idx - 1,
-            ProgressState::Replicate => progress.matched,
-        });
+        let positions =
+            self.followers().filter(|(id, _)| is_alive(id)).map(|(_, progress)| match progress.state {
+                ProgressState::Snapshot => progress.pending_snapshot,
+                ProgressState::Probe => progress.next_idx - 1,
+                ProgressState::Replicate => progress.matched,
+            });
         let applied = self.node.store().applied();
         positions.fold(applied.saturating_sub(KEPT), u64::min).max(applied.saturating_sub(KEPT_MAX))
     }

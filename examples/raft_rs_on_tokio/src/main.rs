@@ -58,7 +58,8 @@ fn config(flags: &Flags) -> Result<Config> {
     config.peer_urls = vec![flags.url.clone()];
     config.tls = flags.secret.as_ref().map(Tls::from_secret_file);
     // This disk must keep 1 GiB free.
-    config.file_folder = Some(SnapshotFolder::open(flags.directory.join("incoming"))?.with_reserve(1 << 30, 0));
+    config.file_folder =
+        Some(SnapshotFolder::open(flags.directory.join("incoming"))?.with_reserve(1 << 30, 0));
     config.observer = Arc::new(LogObserver::spawn(Level::Info, |line| eprintln!("{line}"))?);
     Ok(config)
 }

@@ -53,8 +53,12 @@ impl Members {
             ConfChangeType::AddLearnerNode if !self.has_known(id) => {
                 self.present.insert(id, postcard::from_bytes(&change.context)?);
             }
-            ConfChangeType::AddNode if let Some(member) = self.present.get_mut(&id) => member.is_learner = false,
-            ConfChangeType::RemoveNode if self.present.contains_key(&id) && self.conf_state().voters != [id] => {
+            ConfChangeType::AddNode if let Some(member) = self.present.get_mut(&id) => {
+                member.is_learner = false
+            }
+            ConfChangeType::RemoveNode
+                if self.present.contains_key(&id) && self.conf_state().voters != [id] =>
+            {
                 self.present.remove(&id);
                 self.removed.insert(id);
             }

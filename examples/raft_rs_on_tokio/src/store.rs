@@ -9,7 +9,10 @@ use anyhow::{Context, Result, ensure};
 use prost::Message as _;
 use raft::prelude::{Entry, HardState, RaftState, Snapshot, SnapshotMetadata, Storage};
 use raft::{GetEntriesContext, StorageError};
-use redb::{Database, Durability, ReadOnlyTable, ReadableDatabase, Table, TableDefinition, WriteTransaction};
+use redb::{
+    Database, Durability, ReadOnlyTable, ReadableDatabase, ReadableTable, Table, TableDefinition,
+    WriteTransaction,
+};
 use serde::{Deserialize, Serialize};
 
 use crate::members::{Member, Members};
@@ -57,7 +60,7 @@ impl Store {
         store.write(Durability::Immediate, |transaction, meta| {
             transaction.open_table(LOG)?;
             transaction.open_table(MAP)?;
-            if let Some(saved) = redb::ReadableTable::get(&transaction.open_table(META)?, ())? {
+            if let Some(saved) = transaction.open_table(META)?.get(())? {
                 *meta = postcard::from_bytes(saved.value())?;
             }
             Ok(())
@@ -122,7 +125,11 @@ impl Store {
     }
 
     /// Lets `apply` change the state up to this index. That needs no sync: after a crash the log is applied again.
-    pub(crate) fn apply<T>(&mut self, index: u64, apply: impl FnOnce(&mut Map<'_>, &mut Members) -> Result<T>) -> Result<T> {
+    pub(crate) fn apply<T>(
+        &mut self,
+        index: u64,
+        apply: impl FnOnce(&mut Map<'_>, &mut Members) -> Result<T>,
+    ) -> Result<T> {
         self.write(Durability::None, |transaction, meta| {
             meta.applied = index;
             apply(&mut transaction.open_table(MAP)?, &mut meta.members)

@@ -7,7 +7,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 use std::{fs, thread};
 
-use raftring_testkit::{ProcessCluster, is_isolated, own_host, run_isolated, wait_for, wait_until, wait_within};
+use raftring_testkit::{
+    ProcessCluster, is_isolated, own_host, run_isolated, wait_for, wait_until, wait_within,
+};
 
 const DASHBOARD: &str = include_str!("../../../docs/dashboard.json");
 
