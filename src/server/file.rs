@@ -18,21 +18,26 @@ impl Endpoint {
     /// Returns the folder for the file with this head, or why it is refused.
     pub(super) fn admit_file(&self, head: &Message) -> Result<SnapshotFolder, Refusal> {
         let shared = &self.shared;
-        let from = MemberId(head.from());
-        let refusal = if !shared.application.is_engine() {
-            FileRefusal::Unsupported
-        } else if head.to() != shared.config.id.0 {
+        if !shared.application.is_engine() {
+            return Err(FileRefusal::Unsupported.response());
+        }
+        if head.to() != shared.config.id.0 {
             return Err(Refusal::ToFieldMismatch);
-        } else if shared.is_id_removed(from) {
-            return Err(Refusal::RemovedMember);
-        } else if shared.peer(from).is_none() {
-            FileRefusal::NotAdded
-        } else if head.index() > shared.config.snapshot_bytes_max {
-            FileRefusal::TooLarge
-        } else {
-            return shared.config.file_folder.clone().ok_or_else(|| FileRefusal::NoFolder.response());
-        };
-        Err(refusal.response())
+        }
+        self.check_is_peer(MemberId(head.from()))?;
+        if head.index() > shared.config.snapshot_bytes_max {
+            return Err(FileRefusal::TooLarge.response());
+        }
+        shared.config.file_folder.clone().ok_or_else(|| FileRefusal::NoFolder.response())
+    }
+
+    /// The sender of a file may be removed at any time.
+    pub(super) fn check_is_peer(&self, sender: MemberId) -> Result<(), Refusal> {
+        match self.shared.peer(sender) {
+            Some(_) => Ok(()),
+            None if self.shared.is_id_removed(sender) => Err(Refusal::RemovedMember),
+            None => Err(FileRefusal::NotAdded.response()),
+        }
     }
 }
 
@@ -45,8 +50,7 @@ impl Served<'_> {
         bytes: u64,
     ) -> Result<(), Refusal> {
         let endpoint = self.endpoint;
-        // The sender may have been removed during the transfer.
-        endpoint.admit_file(head)?;
+        endpoint.check_is_peer(MemberId(head.from()))?;
         let engine = endpoint.shared.application.engine().expect("the file was admitted");
         let (confirmation, confirmed) = oneshot::channel();
         // A copy keeps no receive buffer in memory.

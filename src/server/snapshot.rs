@@ -183,6 +183,8 @@ impl Served<'_> {
             Err(refusal) => {
                 if receiver.body.is_cut() && !over() {
                     receipt.keep(behind, file, &message, &timeout).await;
+                } else if refusal == Refusal::SnapshotSpace {
+                    drop(endpoint.shared.incoming.take_all());
                 }
                 return Err(refusal);
             }
@@ -215,6 +217,9 @@ impl Served<'_> {
         loop {
             match self.next_step(receiver).await? {
                 SnapshotStep::Piece(piece) => {
+                    if let Recipient::Engine(_) = receipt.recipient {
+                        self.endpoint.check_is_peer(receipt.receiving.peer)?;
+                    }
                     receipt.receiving.bytes.fetch_add(piece.len() as u64, Ordering::Relaxed);
                     if saved(timeout.limit(behind.put(piece)).await)? {
                         receiver.body.handle_own_wait(Instant::now());
@@ -340,15 +345,39 @@ impl Receipt<'_> {
         timeout: &StallTimeout<'_>,
     ) -> Result<(WriteBehind, Option<OwnedFile>), Refusal> {
         let shared = &self.endpoint.shared;
-        let part = shared.incoming.take(self.receiving.peer, self.identity, self.offset);
+        let part = shared.incoming.take(self.receiving.peer);
         if self.offset > 0 {
             let is_the_same = |part: &PartialSnapshot| {
-                (part.index, part.term) == (message.snapshot_index(), message.snapshot_term())
+                (Some(part.identity), part.bytes) == (self.identity, self.offset)
+                    && (part.index, part.term) == (message.snapshot_index(), message.snapshot_term())
             };
             let part = part.filter(is_the_same).ok_or(Refusal::SnapshotOffset)?;
             return Ok((WriteBehind::resume(part.sink), part.file));
         }
-        drop(part);
+        if let Some(part) = part {
+            let _ = timeout.limit(part.remove()).await;
+        }
+        let opened = self.open_new(message, timeout).await;
+        if opened.as_ref().err() != Some(&Refusal::SnapshotSpace) {
+            return opened;
+        }
+        // The part of a dead leader must not keep out the snapshot of its successor.
+        let others = shared.incoming.take_all();
+        if others.is_empty() {
+            return opened;
+        }
+        for part in others {
+            let _ = timeout.limit(part.remove()).await;
+        }
+        self.open_new(message, timeout).await
+    }
+
+    async fn open_new(
+        &self,
+        message: &Message,
+        timeout: &StallTimeout<'_>,
+    ) -> Result<(WriteBehind, Option<OwnedFile>), Refusal> {
+        let shared = &self.endpoint.shared;
         let helpers = self.endpoint.cores.snapshots().helpers(shared.config.snapshot_low_priority);
         let mut file = None;
         let make: Box<dyn FnOnce() -> OpenedSink + Send> = match self.recipient.clone() {

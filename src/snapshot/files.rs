@@ -108,7 +108,7 @@ impl SnapshotFolder {
     ) -> Result<FileSink, SinkError> {
         self.check_space(size)?;
         let file = OpenOptions::new().write(true).create_new(true).mode(FILE_MODE).open(part.path())?;
-        Ok(FileSink { folder: self.clone(), file, part, path, unsynced: 0 })
+        Ok(FileSink { folder: self.clone(), file, part, path, written: 0, unsynced: 0 })
     }
 
     /// Returns the path of the database of the snapshot at `index`, if it was received.
@@ -134,12 +134,26 @@ pub struct FileSink {
     part: Arc<TemporaryFile>,
     /// The final name, which the file of an engine lacks.
     path: Option<PathBuf>,
+    written: u64,
     unsynced: u64,
+}
+
+impl FileSink {
+    /// A part can wait for minutes until its transfer resumes, and another program may cut or delete it meanwhile.
+    fn check_is_intact(&self) -> Result<(), SinkError> {
+        let file = self.file.metadata()?;
+        if file.len() == self.written && file.nlink() > 0 {
+            return Ok(());
+        }
+        Err(SinkError::Failed("another program has changed or removed the part that was received".to_owned()))
+    }
 }
 
 impl SnapshotSink for FileSink {
     fn write(&mut self, bytes: &[u8]) -> Result<(), SinkError> {
+        self.check_is_intact()?;
         self.file.write_all(bytes)?;
+        self.written += bytes.len() as u64;
         self.unsynced += bytes.len() as u64;
         if self.unsynced >= SYNC_BYTES {
             self.unsynced = 0;
@@ -150,6 +164,7 @@ impl SnapshotSink for FileSink {
     }
 
     fn commit(self: Box<Self>) -> Result<(), SinkError> {
+        self.check_is_intact()?;
         self.file.sync_all()?;
         let Some(path) = &self.path else { return Ok(()) };
         if !path.try_exists()? {
@@ -274,6 +289,21 @@ mod tests {
         drop(half);
         assert_eq!(scratch.names().len(), 1);
         assert_eq!(fs::read(folder.file(0x10)).expect("there"), b"DATABASE");
+    }
+
+    #[test]
+    fn a_part_that_was_cut_or_deleted_takes_nothing_more() {
+        let scratch = Scratch::new();
+        let folder = scratch.open();
+        let damages: [fn(&Path) -> io::Result<()>; 2] =
+            [|path| fs::write(path, "D"), |path| fs::remove_file(path)];
+        for damage in damages {
+            let file = Arc::new(folder.name_file());
+            let mut sink = Box::new(folder.sink_of_file(Arc::clone(&file), 8).expect("a sink"));
+            sink.write(b"DATA").expect("written");
+            damage(file.path()).expect("a file");
+            assert!(sink.write(b"BASE").is_err() && sink.commit().is_err());
+        }
     }
 
     #[test]

@@ -47,12 +47,21 @@ impl<T: Send + 'static> Held<T> {
         });
         result
     }
+
+    /// Drops the object, and waits until a helper thread has done that.
+    pub(super) async fn release(mut self) {
+        let (sender, dropped) = oneshot::channel::<()>();
+        let object = self.object.take();
+        let _ = self.helpers.run(move || drop((object, sender)));
+        dropped.receive().await;
+    }
 }
 
 impl<T: Send + 'static> Drop for Held<T> {
     fn drop(&mut self) {
-        let object = self.object.take();
-        let _ = self.helpers.run(move || drop(object));
+        if let Some(object) = self.object.take() {
+            let _ = self.helpers.run(move || drop(object));
+        }
     }
 }
 

@@ -54,6 +54,16 @@ pub(crate) struct PartialSnapshot {
     pub(crate) until: Instant,
 }
 
+impl PartialSnapshot {
+    /// Waits until the part takes no more space.
+    pub(crate) async fn remove(self) {
+        self.sink.release().await;
+        if let Some(file) = self.file {
+            file.removal.release().await;
+        }
+    }
+}
+
 impl Incoming {
     pub(crate) fn progress(&self) -> Vec<SnapshotProgress> {
         let progress = |receiving: &Arc<Receiving>| {
@@ -90,25 +100,16 @@ impl Incoming {
         parts.push(part);
     }
 
-    /// Takes the part of this snapshot from this member, if it has `offset` bytes. Any other part from that member is
-    /// dropped, because the member sends a new snapshot.
-    pub(crate) fn take(
-        &self,
-        from: MemberId,
-        identity: Option<SnapshotIdentity>,
-        offset: u64,
-    ) -> Option<PartialSnapshot> {
-        let mut parts = self.parts.lock();
-        let at = parts.iter().position(|part| part.from == from)?;
-        let part = parts.remove(at);
-        (identity == Some(part.identity) && part.bytes == offset).then_some(part)
+    /// Takes the part from this member. Its next transfer either resumes that part, or makes it needless.
+    pub(crate) fn take(&self, from: MemberId) -> Option<PartialSnapshot> {
+        self.parts.lock().extract_if(.., |part| part.from == from).next()
     }
 
     pub(crate) fn forget_before(&self, now: Instant) {
         self.parts.lock().retain(|part| part.until > now);
     }
 
-    pub(crate) fn forget_all(&self) {
-        self.parts.lock().clear();
+    pub(crate) fn take_all(&self) -> Vec<PartialSnapshot> {
+        std::mem::take(&mut self.parts.lock())
     }
 }

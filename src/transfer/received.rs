@@ -12,12 +12,12 @@ use crate::snapshot::TemporaryFile;
 /// The file of an engine, from its first byte on. A helper thread removes it when this is dropped.
 pub(crate) struct OwnedFile {
     path: PathBuf,
-    _removal: Held<Arc<TemporaryFile>>,
+    pub(super) removal: Held<Arc<TemporaryFile>>,
 }
 
 impl OwnedFile {
     pub(crate) fn new(helpers: Arc<Helpers>, file: &Arc<TemporaryFile>) -> Self {
-        Self { path: file.path().to_owned(), _removal: Held::new(helpers, Arc::clone(file)) }
+        Self { path: file.path().to_owned(), removal: Held::new(helpers, Arc::clone(file)) }
     }
 }
 

@@ -76,7 +76,7 @@ proptest! {
     #[test]
     fn entries_of_any_sizes_are_copied_whole(sizes in vec(prop_oneof![0..3_usize, 0..200_usize, 0..10_000_usize], 0..60)) {
         let entry = |(index, size): (u64, &usize)| {
-            Entry { index: Some(index), data: Some(vec![index as u8; *size].into()), ..Entry::default() }
+            Entry { index: Some(index), term: Some(1), data: Some(vec![index as u8; *size].into()), ..Entry::default() }
         };
         let entries = Vec::from_iter((1..).zip(&sizes).map(entry));
         let head = Message { from: Some(1), to: Some(2), term: Some(1), ..Message::default() };

@@ -256,6 +256,48 @@ fn a_file_resumes_after_its_connection_has_broken() {
 }
 
 #[test]
+#[ignore = "long"]
+fn the_parts_of_dead_transfers_make_room_for_a_new_file() {
+    if !raftring_testkit::is_isolated() {
+        return;
+    }
+    raftring_testkit::run_isolated("mount -t tmpfs -o size=8m tmpfs /mnt");
+    let small = SnapshotFolder::open("/mnt").expect("a folder").with_reserve(0, 0);
+    let [one, mut two] = pair(|config| config.file_folder = Some(small));
+    let three = Node::start(3, |_| ());
+    add(two.peers.transport(), three.peers.transport());
+    let proxy = Proxy::to(two.peers.local_addrs()[0]);
+    for sender in [&one, &three] {
+        sender.peers.add_peer(2, [format!("http://{}", proxy.address)]).expect("a valid URL");
+    }
+    let send = |from: &Node| from.peers.send_file(2, "", MemorySource::new(content(6 << 20)));
+    for former in [&one, &three] {
+        proxy.cut_after(4 << 20);
+        assert!(matches!(outcome(&send(former)), Err(SnapshotError::Connection(_))));
+        wait_until("the receiver has noticed", || two.peers.transport().receiving_snapshots().is_empty());
+        proxy.cut_after(u64::MAX);
+        let handle = send(&one);
+        two.file().1.confirm();
+        assert_eq!(outcome(&handle), Ok(()));
+        wait_until("it is removed", || fs::read_dir("/mnt").expect("a folder").count() == 0);
+    }
+}
+
+#[test]
+fn a_removal_at_the_receiver_ends_a_transfer() {
+    let [one, two] = pair(|config| config.snapshot_bytes_max = u64::MAX);
+    let slowly = || {
+        std::thread::sleep(Duration::from_millis(1));
+        Ok(vec![0; 16 << 10])
+    };
+    let handle = one.peers.send_file(2, "", ChunkSource::new(std::iter::repeat_with(slowly)));
+    wait_until("the file has begun", || two.files() == 1);
+    two.peers.remove_peer(1);
+    assert_eq!(outcome(&handle), Err(SnapshotError::MemberRemoved));
+    two.wait_until_empty();
+}
+
+#[test]
 fn messages_pass_a_file_that_is_limited_in_rate_and_a_cancel_removes_its_part() {
     let one = Node::start(1, |config| config.file_bytes_per_second_max = Some(64 << 10));
     let mut two = Node::start(2, |_| ());
