@@ -20,7 +20,7 @@ use crate::config::Config;
 use crate::cores::SPIN_DEFAULT;
 use crate::error::StartError;
 use crate::runtime::clock;
-use crate::sync::{Spin, SpinPolicy};
+use crate::sync::{Spin, SpinPolicy, available_cpus};
 
 /// A longer wait is made in parts, so that no kernel refuses its timeout.
 const WAIT_MAX: Duration = Duration::from_secs(3_600);
@@ -80,6 +80,12 @@ impl Wake for EventFdWaker {
     }
 }
 
+/// Under the CPU quota of a container, a poll would spend time that the engine lacks later.
+fn spin() -> Spin {
+    let has_quota = thread::available_parallelism().is_ok_and(|cpus| cpus.get() < available_cpus().len());
+    if has_quota { Spin::Never } else { Spin::Adaptive(SPIN_DEFAULT) }
+}
+
 impl<T: Send + 'static> Inputs<T> {
     /// Starts a transport, with one I/O thread for dials and heartbeats. It is listening when this returns.
     ///
@@ -92,7 +98,7 @@ impl<T: Send + 'static> Inputs<T> {
     pub(crate) fn new(ready: ReadyInputs<T>) -> Result<(Peers, Self), StartError> {
         let waker = EventFdWaker::new(&ready.links.epoll).map_err(StartError::System)?;
         ready.set_waker(Waker::from(Arc::new(waker)));
-        let spin_policy = SpinPolicy::new(Spin::Adaptive(SPIN_DEFAULT), clock::now());
+        let spin_policy = SpinPolicy::new(spin(), clock::now());
         Ok((ready.peers.clone(), Self { ready, has_timed_out: false, spin_policy }))
     }
 }
