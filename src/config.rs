@@ -219,10 +219,10 @@ pub struct Config {
     /// Time limit for the response to a `POST /raft`, once its body is written. Default: 10 s, because an
     /// etcd member may wait 7 s for its raft node. etcd itself has no limit.
     pub post_timeout: Duration,
-    /// Limit on incoming connections whose handshake is not complete. Default: 256, enough for fifty peers
-    /// with four connections each and some probes.
+    /// Limit on incoming connections whose handshake is not complete. Default: 256. Four for each peer are always allowed.
     pub handshakes_max: usize,
-    /// Limit on incoming connections from one address whose handshake is not complete. Default: 32.
+    /// At `handshakes_max`, the address with the most incomplete handshakes loses its oldest one if it has at least this many.
+    /// Otherwise the oldest of all is closed. Default: 32.
     pub handshakes_per_address_max: usize,
     /// Where an engine receives the files of [`Peers::send_file`](crate::Peers::send_file). Default: none, so files are refused. The
     /// settings for snapshots apply to these files too.

@@ -47,10 +47,7 @@ pub enum StartError {
         advice: String,
     },
     /// The address cannot be bound.
-    #[error(
-        "cannot listen on {address}{}",
-        bind_failure(error, "choose a free address of this machine, or port 0")
-    )]
+    #[error("cannot listen on {address}{}", bind_failure(error, bind_advice(*address, error)))]
     Bind {
         /// The address.
         address: SocketAddr,
@@ -69,7 +66,7 @@ pub enum StartError {
     #[error("tls.{0}")]
     Tls(TlsFileError),
     /// The system refused a thread, a file descriptor, or another resource.
-    #[error("{}{}", if is_out_of_descriptors(.0) { "" } else { "the system refused: " }, Advised(.0))]
+    #[error("{}{}", if Shortage::of(.0).is_some() { "" } else { "the system refused: " }, Advised(.0))]
     System(io::Error),
     /// The cores were already stopped.
     #[error("these cores were stopped: start new ones")]
@@ -85,34 +82,85 @@ impl fmt::Debug for StartError {
 const BIND_UNIX_ADVICE: &str = "choose a path of at most 107 bytes in a directory that is writable, with no other \
                                 file and no listening process at that path";
 
-fn is_out_of_descriptors(error: &io::Error) -> bool {
-    matches!(error.raw_os_error(), Some(libc::EMFILE | libc::ENFILE))
+/// True for a link-local address that does not say on which interface it is.
+pub(crate) fn lacks_zone(address: SocketAddr) -> bool {
+    matches!(address, SocketAddr::V6(it) if it.ip().is_unicast_link_local() && it.scope_id() == 0)
 }
 
-/// Why an address cannot be bound, with advice for all causes except a lack of file descriptors.
+fn bind_advice(address: SocketAddr, error: &io::Error) -> &'static str {
+    match error.raw_os_error() {
+        _ if lacks_zone(address) => {
+            "a link-local address needs the number of its interface as its zone, like [fe80::1%2]:2380"
+        }
+        Some(libc::EACCES) => "choose a port from 1024 up, or give this process CAP_NET_BIND_SERVICE",
+        Some(libc::EAFNOSUPPORT) => "this machine has no IPv6, so choose an IPv4 address",
+        _ => "choose a free address of this machine, or port 0",
+    }
+}
+
+/// Why an address cannot be bound. A shortage has its own advice.
 fn bind_failure(error: &io::Error, advice: &str) -> String {
-    if is_out_of_descriptors(error) {
+    if Shortage::of(error).is_some() {
         format!(": {}", Advised(error))
     } else {
         format!(" ({error}): {advice}")
     }
 }
 
-/// Displays a system error, with advice if file descriptors have run out.
+/// A resource that has run out. It says nothing about the file or the peer for which it was needed.
+#[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
+pub enum Shortage {
+    /// `EMFILE`.
+    #[error("out of file descriptors")]
+    Descriptors,
+    /// `ENFILE`.
+    #[error("the system is out of file descriptors")]
+    SystemDescriptors,
+    /// `EAGAIN`.
+    #[error("a thread cannot be started")]
+    Threads,
+    /// `ENOMEM` or `ENOBUFS`.
+    #[error("out of memory")]
+    Memory,
+}
+
+impl Shortage {
+    /// Returns `None` if the error has another cause.
+    #[must_use]
+    pub fn of(error: &io::Error) -> Option<Self> {
+        match error.raw_os_error() {
+            Some(libc::EMFILE) => Some(Self::Descriptors),
+            Some(libc::ENFILE) => Some(Self::SystemDescriptors),
+            Some(libc::EAGAIN) => Some(Self::Threads),
+            Some(libc::ENOBUFS) => Some(Self::Memory),
+            _ => (error.kind() == io::ErrorKind::OutOfMemory).then_some(Self::Memory),
+        }
+    }
+
+    /// What an operator can do.
+    #[must_use]
+    pub const fn advice(self) -> &'static str {
+        match self {
+            Self::Descriptors => "raise the limit of open files (ulimit -n, LimitNOFILE= in a systemd unit)",
+            Self::SystemDescriptors => "raise the sysctl fs.file-max",
+            Self::Threads => {
+                "raise the limit of threads (ulimit -u, TasksMax= in a systemd unit, --pids-limit of a container) or of \
+                 address space (ulimit -v)"
+            }
+            Self::Memory => "raise the limit of memory (ulimit -v, MemoryMax= in a systemd unit)",
+        }
+    }
+}
+
+/// Displays a system error, with advice if it is a [`Shortage`].
 pub(crate) struct Advised<'a>(pub(crate) &'a io::Error);
 
 impl fmt::Display for Advised<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self(error) = self;
-        match error.raw_os_error() {
-            Some(libc::EMFILE) => write!(
-                f,
-                "out of file descriptors ({error}): raise the limit (ulimit -n, LimitNOFILE= in a systemd unit)"
-            ),
-            Some(libc::ENFILE) => {
-                write!(f, "the system is out of file descriptors ({error}): raise the sysctl fs.file-max")
-            }
-            _ => error.fmt(f),
+        match Shortage::of(error) {
+            Some(shortage) => write!(f, "{shortage} ({error}): {}", shortage.advice()),
+            None => error.fmt(f),
         }
     }
 }

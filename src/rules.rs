@@ -87,8 +87,14 @@ pub enum Rule {
 
     /// A process that is not the current one waits for a probe of the peer's URL.
     ClaimWaitsForProbe,
-    /// A refusal also lengthens the waits that have begun before it.
-    RefusalLengthensWait,
+    /// The time of that probe's lookup does not count as a silence of the URL.
+    LookupIsNoSilence,
+    /// A probe that has connected gets more time for its answer.
+    OpenProbeGetsMoreTime,
+    /// A probe gets at least the time that an earlier answer has taken.
+    AnswerShowsDistance,
+    /// No process is admitted before the first probe has an outcome.
+    FirstProbeIsAwaited,
     /// A claim that may be from a process which has exited must be repeated.
     OutdatedClaimIsRepeated,
     /// A process that has run beside the member stays refused while the URL is silent.
@@ -103,6 +109,17 @@ pub enum Rule {
     HandshakeTimeGrows,
     /// The answer to a hello has its own deadline.
     HelloHasOwnDeadline,
+
+    /// An address that has accepted a connection, and has not answered as the member, is tried after the others.
+    FailedAddressGoesLast,
+    /// The answer of another cluster pauses only the dials of its own address.
+    BackOffIsForAddress,
+    /// A new URL ends the dial of the old one.
+    NewUrlEndsDial,
+    /// No handshake is closed while there is room for it.
+    FreeSlotsAreUsed,
+    /// The limit on error responses does not apply to a member that is unknown or removed, nor to `Busy`.
+    OwedResponsesAreSent,
 }
 
 #[cfg(feature = "test-support")]

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use crate::io_cure::{disk_cure, restore_cure};
+use crate::io_cure::{DAMAGE_ADVICE, disk_cure, open_cure, restore_cure};
 use crate::{CALL_BYTES_MAX, CALLS_MAX, Cure, Error, Failure, MEMBERS_MAX, Refusal, WRITE_BYTES_MAX};
 
 const OWN_THREAD: &str = "a state machine or a read cannot wait for its own member";
@@ -566,10 +566,7 @@ impl Failure {
             ),
             Self::Disk(error) => Diagnosis::new("disk", error.to_string(), [disk_cure(error).cure])
                 .advise(format!("{}, and try again", disk_cure(error).advice)),
-            Self::Damaged(cause) => Diagnosis::new("damaged", cause, [Cure::Rejoin]).advise(
-                "if a majority of the members runs, move this member's directory away and start it \
-                 again",
-            ),
+            Self::Damaged(cause) => Diagnosis::new("damaged", cause, [Cure::Rejoin]).advise(DAMAGE_ADVICE),
             Self::Format(what) => Diagnosis::new(
                 "format",
                 format!("{what} has a format that this release does not know"),
@@ -581,7 +578,10 @@ impl Failure {
                 format!("the state machine has write {write}, but the log has not"),
                 [Cure::RepairDirectory, Cure::Rejoin],
             )
-            .advise("delete its data together with the directory"),
+            .advise(
+                "give the directory that has its log; if that is lost and a majority of the members runs \
+                 without this one, move the state's data away too",
+            ),
             Self::Restore(error) => Diagnosis::new(
                 "restore",
                 format!("the state machine cannot restore its state: {error}"),
@@ -641,8 +641,9 @@ impl Failure {
             Self::Open(error) => Diagnosis::new(
                 "open",
                 format!("the state machine cannot be opened: {error}"),
-                [Cure::FixProgram, Cure::Rejoin],
-            ),
+                [open_cure(error).cure],
+            )
+            .continue_with(format!("; {}", open_cure(error).advice)),
             Self::WouldDeadlock => Diagnosis::new("would_deadlock", OWN_THREAD, [Cure::FixProgram])
                 .advise("the call goes on, so wait on another thread"),
             Self::Elsewhere(url) => Diagnosis::new(

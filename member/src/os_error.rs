@@ -7,13 +7,30 @@
 use std::error::Error;
 use std::fs::{self, OpenOptions, ReadDir};
 use std::path::Path;
-use std::{io, iter};
+use std::sync::Arc;
+use std::{fmt, io, iter};
 
 #[derive(Debug, thiserror::Error)]
 #[error("{context}: {source}")]
 struct WithContext {
     context: String,
     source: io::Error,
+}
+
+/// An error that has other owners. Unlike the `Arc` itself, this has that error as its source.
+#[derive(Debug)]
+pub(crate) struct Shared(pub(crate) Arc<io::Error>);
+
+impl fmt::Display for Shared {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+impl Error for Shared {
+    fn source(&self) -> Option<&(dyn Error + 'static)> {
+        Some(&*self.0)
+    }
 }
 
 /// Puts `context` before the message of `error`, and keeps its kind and its errno.

@@ -6,6 +6,7 @@ use std::{env, fs};
 
 use anyhow::{Context, Result, ensure};
 
+use crate::children;
 use crate::output::complain;
 
 /// `perf/run.sh` sets this variable to the root of the checkout. Without it, nothing is built.
@@ -39,7 +40,7 @@ impl Checkout {
 
     /// Runs `cargo build` with these further arguments.
     pub fn build(&self, arguments: &[impl AsRef<str>]) -> Result<()> {
-        let mut cargo = Command::new("cargo");
+        let mut cargo = children::command("cargo");
         cargo.current_dir(&self.root).args(["build", "--profile", &self.profile]);
         run(cargo.args(arguments.iter().map(AsRef::as_ref)))
     }
@@ -47,7 +48,7 @@ impl Checkout {
     /// Builds a package of the Go module in the directory `module`, and returns the path of the program `name`.
     pub fn build_go(&self, name: &str, module: &str, package: &str) -> Result<PathBuf> {
         let program = self.program(name);
-        let mut go = Command::new("go");
+        let mut go = children::command("go");
         go.current_dir(self.root.join(module)).args(["build", "-trimpath", "-o"]).arg(&program).arg(package);
         run(&mut go).with_context(|| format!("cannot build {name}"))?;
         Ok(program)
@@ -62,7 +63,7 @@ impl Checkout {
     /// Builds such a baseline with the script `build.sh` in `directory`.
     pub fn build_optional_by_script(&self, name: &str, directory: &str) {
         let directory = self.root.join(directory);
-        let mut script = Command::new(directory.join("build.sh"));
+        let mut script = children::command(directory.join("build.sh"));
         if let Err(error) = run(script.current_dir(directory).arg(self.program(name))) {
             self.skip(name, &error);
         }

@@ -6,6 +6,7 @@
 //!     <───────────────────────── Reply::Ready ───
 //!     ══ messages and acks ══════════════════════
 //!     ── a byte at each end of the measurement ─>   reads its CPU time
+//!     ── a heartbeat every 2 s ─────────────────>   ends the run after a silence
 //!     ── end of the control connection ─────────>   stops the followers and listens again
 //!     <───────────────────────── Reply::Done ────
 //! ```
@@ -29,6 +30,13 @@ use crate::signals;
 
 /// Time limit for the replies of all followers. A follower stops its transports in between, which may take 5 s.
 pub(crate) const REPLY_MAX: Duration = Duration::from_secs(10);
+
+/// The leader writes this byte at this interval during a run, because the kernel of a paused leader keeps the connection open.
+pub(crate) const HEARTBEAT: u8 = b'.';
+pub(crate) const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Followers end a run after such a silence. The first heartbeat follows the replies of all followers.
+pub(crate) const SILENCE_MAX: Duration = REPLY_MAX.saturating_add(Duration::from_secs(5));
 
 /// Time limit for one attempt to connect.
 const CONNECT_MAX: Duration = Duration::from_secs(3);

@@ -9,6 +9,7 @@ use anyhow::{Result, ensure};
 use clap::Args;
 
 use crate::checkout::{self, Checkout};
+use crate::children;
 use crate::output::{Output, complain};
 use crate::results::measurements;
 use crate::{cli, signals};
@@ -32,7 +33,7 @@ pub struct ServersArgs {
 
 /// Prints a `RESULT` line for each run, and then a table for each number of clients.
 pub fn run(args: &ServersArgs, checkout: &Checkout) -> Result<()> {
-    let mut generator = Command::new(checkout.build_go("go-writes", GO_WRITES, ".")?);
+    let mut generator = children::command(checkout.build_go("go-writes", GO_WRITES, ".")?);
     checkout.build(&["--package=raft_server"])?;
     generator.arg(server("--http=raftring", &checkout.program("raft_server")));
     if args.member {
@@ -45,7 +46,7 @@ pub fn run(args: &ServersArgs, checkout: &Checkout) -> Result<()> {
         let library = checkout.program("slow_sync.so");
         let source = checkout.root.join("perf/slow_sync.c");
         checkout::run(
-            Command::new("cc").args(["-std=c23", "-shared", "-fPIC", "-o"]).args([&library, &source]),
+            children::command("cc").args(["-std=c23", "-shared", "-fPIC", "-o"]).args([&library, &source]),
         )?;
         generator.arg("--slow-sync").arg(library);
         complain(
@@ -73,7 +74,7 @@ fn server(flag_and_name: &str, program: &Path) -> String {
 
 /// The version of the etcd in `PATH`.
 fn installed_etcd() -> Option<String> {
-    let Ok(output) = Command::new("etcd").arg("--version").output() else {
+    let Ok(output) = children::command("etcd").arg("--version").output() else {
         complain(
             "raftring-perf",
             "no etcd is installed, so it is SKIPPED (Debian: apt-get install etcd-server)",

@@ -141,6 +141,20 @@ fn a_run_that_loses_a_follower_is_saved_and_names_it() {
 }
 
 #[test]
+#[ignore = "long"]
+fn a_paused_leader_releases_its_followers() {
+    let follower = Follower::start("127.0.0.1:0");
+    let leader = start_leader(&follower.address);
+    kill_process(Pid::from_child(&leader), Signal::STOP).expect("it runs");
+    raftring_testkit::wait_until("another leader is served", || {
+        lead("rtt", &follower.address).status.success()
+    });
+    kill_process(Pid::from_child(&leader), Signal::CONT).expect("it is there");
+    let (report, printed) = interrupt(leader);
+    assert!(report.failure.is_some_and(|failure| failure.contains(&follower.address)), "{printed}");
+}
+
+#[test]
 fn proposals_without_a_quorum_count_with_their_age() {
     let mut follower = Follower::start("127.0.0.1:0");
     let leader = start_leader(&follower.address);

@@ -252,6 +252,9 @@ pub enum DialError {
     /// The TLS connection could not be established.
     #[error("{0}")]
     Tls(TlsError),
+    /// This process lacks a resource, or cannot use the address. The text says what to do.
+    #[error("{0}")]
+    Local(String),
 }
 
 impl From<&DialError> for Setback {
@@ -260,6 +263,7 @@ impl From<&DialError> for Setback {
             DialError::Resolve(_) => UnreachableReason::Unresolved,
             DialError::Connect(_) | DialError::Tls(TlsError::Closed(_)) => UnreachableReason::Down,
             DialError::Timeout | DialError::Tls(TlsError::Timeout) => UnreachableReason::Timeout,
+            DialError::Local(_) => UnreachableReason::CannotDial,
             DialError::Malformed(_) => UnreachableReason::Incompatible,
             DialError::Tls(TlsError::Certificate(_) | TlsError::Refused(_)) => UnreachableReason::Certificate,
             DialError::Tls(_) => UnreachableReason::Tls,
@@ -412,6 +416,11 @@ pub enum Event {
         was_active: bool,
         error: DialError,
     },
+    /// The host name of a peer has led to this address, where something has accepted the connection, and has not answered as that peer.
+    /// Reported with each [`Event::PeerUnreachable`], and for each answer of another member or program.
+    AddressFailed { peer: MemberId, address: SocketAddr, error: DialError },
+    /// A stream or a link has broken three times within a minute, at last for this reason. Reported at most once a minute for each peer.
+    LinkUnstable { peer: MemberId, kind: StreamKind, reason: ReadError },
     /// A stream was opened.
     StreamUp { peer: MemberId, kind: StreamKind, direction: Direction },
     /// A stream on which this member sends was closed.

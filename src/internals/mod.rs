@@ -11,6 +11,8 @@ pub mod private_files {
     pub use crate::private_files::*;
 }
 
+#[cfg(feature = "io")]
+pub use crate::error::Shortage;
 #[cfg(feature = "raft-rs-any-codec")]
 pub use crate::raft_rs::{
     shared::{SharedAppends, take_shared},

@@ -212,9 +212,7 @@ impl Member {
         core.has_ended.set(true);
         self.tasks.take();
         core.spawned.replace(Some(Vec::new()));
-        for slot in 0..core.free_slot() {
-            core.remove_service(slot);
-        }
+        core.remove_all_services();
         core.shared.mailbox.close();
     }
 }

@@ -1,6 +1,7 @@
 //! The metrics of a transport: looks up the metrics of a member, and exports all as [`Families`]. Label
 //! cardinality is bounded ("Input that etcd does not survive" in [the protocol](crate::manual::protocol)).
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
@@ -29,7 +30,7 @@ const FOREIGN_IDS_MAX: usize = 64;
 /// Ids beyond [the limits](crate::manual::limits) are counted together, with the label value `other`.
 #[derive(Debug, Default)]
 pub struct Metrics {
-    ids: RwLock<FxHashMap<MemberId, Known>>,
+    ids: RwLock<Ids>,
     /// Id 0, the sender of stream heartbeats.
     id_zero: Arc<PeerMetrics>,
     other: Arc<PeerMetrics>,
@@ -62,14 +63,34 @@ struct Known {
     compressed: Arc<Compressed>,
     /// The application has added this id; it was not only named by remote senders.
     is_member: bool,
-    /// The transport has had a peer or a remote with this id.
-    was_added: bool,
 }
 
-impl Known {
-    /// A peer or a remote holds its metrics until its last task has ended.
-    fn is_removed(&self) -> bool {
-        self.was_added && Arc::strong_count(&self.metrics) == 1
+/// The ids that have their own label values.
+#[derive(Debug, Default)]
+struct Ids {
+    known: FxHashMap<MemberId, Known>,
+    /// So many of them are members.
+    members: usize,
+    /// The members of which a peer or a remote has ended since they were last added.
+    ended: BTreeSet<MemberId>,
+}
+
+impl Ids {
+    /// Returns false if there is no room for another id of this kind.
+    fn make_room(&mut self, is_member: bool) -> bool {
+        if !is_member {
+            return self.known.len() - self.members < FOREIGN_IDS_MAX;
+        }
+        // A peer or a remote holds its metrics until its last task has ended.
+        let is_unused = |id: &MemberId| Arc::strong_count(&self.known[id].metrics) == 1;
+        if self.members == MEMBERS_MAX
+            && let Some(removed) = self.ended.iter().copied().find(is_unused)
+        {
+            self.ended.remove(&removed);
+            self.known.remove(&removed);
+            self.members -= 1;
+        }
+        self.members < MEMBERS_MAX
     }
 }
 
@@ -88,7 +109,7 @@ impl Metrics {
         if id == MemberId(0) {
             return Arc::clone(&self.id_zero);
         }
-        if let Some(known) = self.ids.read().get(&id) {
+        if let Some(known) = self.ids.read().known.get(&id) {
             return Arc::clone(&known.metrics);
         }
         self.add(id, false)
@@ -99,35 +120,31 @@ impl Metrics {
         self.add(id, true)
     }
 
-    /// Like [`Metrics::of_member`], for a peer or a remote of the transport, which keeps the result.
-    pub(crate) fn of_peer(&self, id: MemberId) -> Arc<PeerMetrics> {
-        let metrics = self.of_member(id);
-        if let Some(known) = self.ids.write().get_mut(&id) {
-            known.was_added = known.is_member;
+    /// A peer or a remote has ended. Another member may get its label values as soon as nothing uses them.
+    pub(crate) fn note_ended(&self, id: MemberId) {
+        let mut ids = self.ids.write();
+        if ids.known.get(&id).is_some_and(|known| known.is_member) {
+            ids.ended.insert(id);
         }
-        metrics
     }
 
     /// Call this after [`Metrics::of`] or [`Metrics::of_member`].
     pub(crate) fn compressed(&self, id: MemberId) -> Arc<Compressed> {
-        Arc::clone(self.ids.read().get(&id).map_or(&self.compressed_to_other, |known| &known.compressed))
+        Arc::clone(
+            self.ids.read().known.get(&id).map_or(&self.compressed_to_other, |known| &known.compressed),
+        )
     }
 
     /// Gives an id its own label values, unless the limit for its kind is reached.
     fn add(&self, id: MemberId, is_member: bool) -> Arc<PeerMetrics> {
         let mut ids = self.ids.write();
-        let known = ids.get(&id);
-        if known.is_none_or(|known| is_member && !known.is_member) {
-            let max = if is_member { MEMBERS_MAX } else { FOREIGN_IDS_MAX };
-            if ids.values().filter(|known| known.is_member == is_member).count() >= max {
-                let removed = ids.iter().filter(|(_, known)| is_member && known.is_removed());
-                let Some(removed) = removed.map(|(id, _)| *id).min() else {
-                    return Arc::clone(known.map_or(&self.other, |known| &known.metrics));
-                };
-                ids.remove(&removed);
-            }
+        let is_new = ids.known.get(&id).is_none_or(|known| is_member && !known.is_member);
+        if is_new && !ids.make_room(is_member) {
+            return Arc::clone(ids.known.get(&id).map_or(&self.other, |known| &known.metrics));
         }
-        let known = ids.entry(id).or_default();
+        ids.members += usize::from(is_new && is_member);
+        ids.ended.remove(&id);
+        let known = ids.known.entry(id).or_default();
         known.is_member |= is_member;
         Arc::clone(&known.metrics)
     }
@@ -162,7 +179,7 @@ impl Metrics {
     /// Returns all metrics with their label values: first the ids, in order, then the special labels.
     fn labels(&self) -> Vec<(String, Arc<PeerMetrics>)> {
         let ids = self.ids.read();
-        let named = in_order(&ids).map(|(id, known)| (id, &known.metrics));
+        let named = in_order(&ids.known).map(|(id, known)| (id, &known.metrics));
         let named = [(MemberId(0), &self.id_zero)]
             .into_iter()
             .chain(named)
@@ -217,7 +234,7 @@ impl Metrics {
     fn compression(&self, families: &mut Families, local: MemberId) {
         let ids = self.ids.read();
         let mut peers =
-            Vec::from_iter(in_order(&ids).map(|(id, known)| (id.to_string(), known.compressed.get())));
+            Vec::from_iter(in_order(&ids.known).map(|(id, known)| (id.to_string(), known.compressed.get())));
         peers.push(("other".to_owned(), self.compressed_to_other.get()));
         peers.retain(|(_, [before, _])| *before > 0);
         let counters = [
@@ -268,8 +285,9 @@ mod tests {
         /// How many members and other ids have their own metrics.
         fn known(&self) -> (usize, usize) {
             let ids = self.ids.read();
-            let members = ids.values().filter(|known| known.is_member).count();
-            (members, ids.len() - members)
+            let members = ids.known.values().filter(|known| known.is_member).count();
+            assert_eq!(members, ids.members);
+            (members, ids.known.len() - members)
         }
     }
 

@@ -19,10 +19,12 @@ use super::deadlines::Deadlines;
 use super::resolve::Resolver;
 use super::stream_socket::{StreamSocket, receive_now};
 use super::tls::{Credentials, Halves, Opener, Sealer};
+use super::trial::Trial;
 use super::{options, sys};
 use crate::buf::{Block, Chain, Pool};
 use crate::id::MemberId;
 use crate::plaintext::Plaintext;
+use crate::proto::address_turns::Turn;
 use crate::runtime::core::Core;
 use crate::runtime::driver::{Descriptor, Socket, Stream};
 
@@ -40,11 +42,7 @@ pub(crate) struct Network<'a> {
     /// For TLS connections; `None` if the transport has no certificate.
     pub(crate) credentials: Option<&'a Credentials>,
     pub(crate) plaintext: Plaintext,
-    #[cfg_attr(
-        not(feature = "rustls"),
-        expect(dead_code, reason = "only TLS connections have certificates")
-    )]
-    /// The member to which connections are made, for the application's check of its certificate.
+    /// The member to which connections are made.
     pub(crate) member: Option<MemberId>,
 }
 
@@ -52,6 +50,8 @@ pub(crate) struct Network<'a> {
 pub(crate) struct SocketHandle {
     pub(crate) descriptor: Descriptor,
     is_shut_down: Cell<bool>,
+    /// Where the socket is connected to, if a name was dialled.
+    pub(crate) turn: Cell<Option<Turn>>,
     /// Decrypts what a TLS connection receives.
     opener: RefCell<Option<Box<Opener>>>,
 }
@@ -59,7 +59,7 @@ pub(crate) struct SocketHandle {
 impl SocketHandle {
     pub(crate) fn new(stream: &Stream) -> Self {
         let descriptor = stream.descriptor();
-        Self { descriptor, is_shut_down: Cell::new(false), opener: RefCell::new(None) }
+        Self { descriptor, is_shut_down: Cell::new(false), turn: Cell::new(None), opener: RefCell::new(None) }
     }
 
     /// Shuts the socket down, so that its pending operations complete.
@@ -125,6 +125,7 @@ pub(crate) struct Conn {
     /// Encrypts what a TLS connection sends, unless a stream's encoder has taken that over.
     sealer: Option<Sealer>,
     pub(crate) remote: SocketAddr,
+    pub(super) trial: Option<Box<Trial>>,
 }
 
 impl Conn {
@@ -145,7 +146,17 @@ impl Conn {
         options::set(stream.as_fd(), network.write_timeout)?;
         network.congestion.set(&SockRef::from(&stream), remote);
         let (core, last_read) = (Rc::clone(network.core), LastRead::new());
-        Ok(Self { stream, core, socket, last_read, sealer: None, remote })
+        Ok(Self { stream, core, socket, last_read, sealer: None, remote, trial: None })
+    }
+
+    /// The member that was dialled has answered. A connection that closes without this gives the next address of its name a turn.
+    pub(crate) fn pass_trial(&mut self) {
+        self.trial.take().into_iter().for_each(|trial| trial.pass());
+    }
+
+    /// This connection has done its work without showing which member is at its address.
+    pub(crate) fn waive_trial(&mut self) {
+        self.trial.take().into_iter().for_each(|trial| trial.waive());
     }
 
     pub(crate) fn socket(&self) -> Rc<SocketHandle> {

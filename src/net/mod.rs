@@ -15,6 +15,7 @@ pub(crate) mod stream_socket;
 mod sys;
 #[cfg(feature = "rustls")]
 pub(crate) mod tls;
+pub(crate) mod trial;
 
 #[cfg(not(feature = "rustls"))]
 pub(crate) use no_tls as tls;

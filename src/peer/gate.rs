@@ -1,8 +1,9 @@
 //! Admits one process of a peer at a time, by the rules of [`Processes`]. Links, streams, posts and snapshots all pass here.
 
 use std::cell::Cell;
+use std::net::SocketAddr;
 use std::rc::Rc;
-use std::time::Instant;
+use std::time::Duration;
 
 use super::Peer;
 use super::context::PeerContext;
@@ -10,18 +11,24 @@ use crate::data_path::send::stream::StreamSender;
 use crate::event::Event;
 use crate::net::answer::Answer;
 use crate::net::conn::SocketHandle;
+use crate::net::connect::{DialTime, Stop, resolve};
 use crate::proto::fault::Side;
 use crate::proto::handshake::start::write_start_probe;
-use crate::proto::link::processes::{Address, Claim, Connectivity, Processes, Verdict};
+use crate::proto::link::processes::{Address, Answered, Claim, Connectivity, ProbeStep, Processes, Verdict};
 use crate::proto::peer_url::PeerUrl;
-use crate::rules::Rule;
 use crate::runtime::clock;
+
+/// After the end of a wait the core looks at its sockets once more, because it may not have run meanwhile.
+const LAST_LOOK: Duration = Duration::from_millis(1);
 
 pub(crate) struct Gate {
     peer: Rc<PeerContext>,
     /// A claim has arrived since the last probe began.
     needs_probe: Cell<bool>,
     is_probing: Cell<bool>,
+    /// The peer's URLs have changed since the last probe began.
+    is_outdated: Cell<bool>,
+    step: Cell<ProbeStep>,
     socket: Cell<Option<Rc<SocketHandle>>>,
 }
 
@@ -31,6 +38,8 @@ impl Gate {
             peer: Rc::clone(peer),
             needs_probe: Cell::new(false),
             is_probing: Cell::new(false),
+            is_outdated: Cell::new(false),
+            step: Cell::default(),
             socket: Cell::default(),
         })
     }
@@ -38,25 +47,46 @@ impl Gate {
     /// Judges a process that has connected to this member. Any but the current one waits for a probe of the peer's URL.
     pub(crate) async fn admit(self: &Rc<Self>, claim: &Claim) -> Verdict {
         let peer = &self.peer;
-        let connectivity = self.connectivity();
-        let waits_until = || peer.shared.processes.lock().waits_until(claim, connectivity);
-        let mut deadline = waits_until();
-        if deadline.is_some() {
+        let waits_until = || peer.shared.processes.lock().waits_until(claim, self.connectivity());
+        if waits_until().is_some() {
             self.request_probe();
         }
-        while let Some(until) = deadline {
-            let is_over = || peer.is_stopping() || waits_until().is_none();
-            peer.waits.unless(is_over, peer.transport.core.sleep_until(until)).await;
-            // The claim's probe may have waited for that of another claim, whose refusal lengthens the wait.
-            deadline = waits_until().filter(|later| *later > until && Rule::RefusalLengthensWait.holds());
+        while let Some(until) = waits_until().filter(|_| !peer.is_stopping()) {
+            let now = clock::now();
+            let has_changed = || peer.is_stopping() || waits_until() != Some(until);
+            let sleep = peer.transport.core.sleep_until(until.max(now + LAST_LOOK));
+            if peer.waits.unless(has_changed, sleep).await.is_some() && now >= until {
+                break;
+            }
         }
         let connectivity = self.connectivity();
-        self.update(|processes| processes.judge(claim, connectivity, clock::now()))
+        let verdict = self.update(|processes| processes.judge(claim, connectivity, clock::now()));
+        if verdict == Verdict::Admitted {
+            self.prefer_source(claim.address.remote);
+        }
+        verdict
+    }
+
+    /// If a name of the peer has the address from which the member connects, the next dial begins there.
+    fn prefer_source(&self, source: SocketAddr) {
+        let urls = self.peer.shared.picker.lock().urls().clone();
+        let resolver = self.peer.transport.cores.resolver();
+        let named = urls.as_slice().iter().filter(|url| resolver.was_at(url.host(), source.ip()));
+        for port in named.filter_map(PeerUrl::port) {
+            let address = SocketAddr::new(source.ip().to_canonical(), port);
+            resolver.turns(Some(self.peer.shared.id)).lock().handle_answer(address);
+        }
     }
 
     /// Admits the process that has answered a dial or a probe. Returns false if the answer is outdated.
-    pub(super) fn admit_answer(&self, start: u64, address: &Address, asked_at: Instant) -> bool {
-        self.update(|processes| processes.handle_answer(start, address, asked_at, clock::now()))
+    pub(super) fn admit_answer(&self, start: u64, answered: &Answered) -> bool {
+        self.update(|processes| processes.handle_answer(start, answered, clock::now()))
+    }
+
+    /// Replaces a probe of the former URLs.
+    pub(super) fn note_new_urls(&self) {
+        self.is_outdated.set(true);
+        self.stop();
     }
 
     /// Reports the process at this address as refused, unless that was done recently.
@@ -75,7 +105,7 @@ impl Gate {
         self.peer.transport.emit(&Event::DuplicateId { peer, first, second });
     }
 
-    /// Aborts the probe, because the peer is stopped.
+    /// Aborts the probe.
     pub(super) fn stop(&self) {
         self.socket.take().inspect(|socket| socket.shutdown());
     }
@@ -100,6 +130,7 @@ impl Gate {
         Connectivity {
             is_connected: self.peer.shared.senders.iter().any(StreamSender::is_up),
             round_trip: self.peer.usual_round_trip(),
+            probe: self.step.get(),
         }
     }
 
@@ -115,45 +146,89 @@ impl Gate {
         let peer = &self.peer;
         while self.needs_probe.take() && !peer.is_stopping() {
             let asked_at = clock::now();
+            self.is_outdated.set(false);
             let answer = peer.transport.core.guarded(Box::pin(self.ask_urls())).await.flatten();
-            if answer.is_none_or(|(start, address)| self.admit_answer(start, &address, asked_at)) {
+            let is_valid = |(start, answered)| self.admit_answer(start, &answered);
+            if answer.map_or(!self.is_outdated.get(), is_valid) {
                 peer.shared.processes.lock().handle_probe_end(asked_at);
             } else {
                 self.needs_probe.set(true);
             }
-            peer.waits.recheck();
+            self.enter(ProbeStep::Preparing);
         }
         self.is_probing.set(false);
     }
 
+    fn enter(&self, step: ProbeStep) {
+        self.step.set(step);
+        self.peer.waits.recheck();
+    }
+
+    fn is_probe_over(&self) -> bool {
+        self.peer.is_stopping() || self.is_outdated.get()
+    }
+
     /// Returns the first process that answers, beginning with the URL that is dialled.
-    async fn ask_urls(&self) -> Option<(u64, Address)> {
+    async fn ask_urls(&self) -> Option<(u64, Answered)> {
         let dialled = self.peer.url();
         let mut urls = self.peer.shared.picker.lock().urls().as_slice().to_vec();
         urls.sort_by_key(|url| *url != dialled);
         for url in urls {
-            let answer = self.ask(url).await;
-            self.socket.set(None);
-            if answer.is_some() {
-                return answer;
+            if let Some(answer) = self.ask_addresses(&url).await {
+                return Some(answer);
             }
         }
         None
     }
 
-    async fn ask(&self, url: PeerUrl) -> Option<(u64, Address)> {
+    /// Asks each address of a URL that accepts a connection, until the member answers.
+    async fn ask_addresses(&self, url: &PeerUrl) -> Option<(u64, Answered)> {
+        self.look_up(url).await?;
+        let mut attempts = 0;
+        loop {
+            attempts += 1;
+            let answer = self.ask(url).await;
+            let turn = self.socket.take().and_then(|socket| socket.turn.get());
+            if answer.is_some() || turn.is_none_or(|turn| attempts >= turn.choices) {
+                return answer;
+            }
+        }
+    }
+
+    /// Waits for a new lookup, unless the last one has found the current process. So a slow name server delays no fail-over.
+    async fn look_up(&self, url: &PeerUrl) -> Option<()> {
+        let peer = &self.peer;
+        let network = peer.transport.network();
+        let current = peer.shared.processes.lock().current_address().map(|address| address.remote.ip());
+        if current.is_some_and(|address| network.resolver.was_at(url.host(), address)) {
+            // The next probe gets the result.
+            drop(network.resolver.request(url.host()));
+            return Some(());
+        }
+        self.enter(ProbeStep::Preparing);
+        let stop = Stop { waits: &peer.waits, is_stopping: &|| self.is_probe_over(), keep: &|_| () };
+        resolve(&network, &stop, url, peer.transport.shared.config.dial_timeout).await.ok().map(drop)
+    }
+
+    async fn ask(&self, url: &PeerUrl) -> Option<(u64, Answered)> {
         let peer = &self.peer;
         let transport = &peer.transport.shared;
-        let is_stopping = || peer.is_stopping();
-        let keep = |socket| self.socket.set(Some(socket));
-        let connected =
-            peer.connect(Side::Receiving, &url, transport.config.dial_timeout, &is_stopping, &keep);
-        let (mut conn, deadline) = connected.await.ok()?;
+        let is_over = || self.is_probe_over();
+        let keep = |socket| {
+            self.socket.set(Some(socket));
+            self.enter(ProbeStep::Open(clock::now()));
+        };
+        let asked_at = clock::now();
+        self.enter(ProbeStep::Connecting(asked_at));
+        let time = DialTime { awaits_lookup: false, ..transport.config.dial_timeout.into() };
+        let (mut conn, deadline) = peer.connect(Side::Receiving, url, time, &is_over, &keep).await.ok()?;
         let _guard = peer.transport.deadlines.watch(conn.socket(), deadline);
         let mut request = Vec::with_capacity(256);
-        write_start_probe(&mut request, &transport.own.load_full(), peer.shared.id, &url);
+        write_start_probe(&mut request, &transport.own.load_full(), peer.shared.id, url);
         conn.write_all(request).await.ok()?;
         let start = Answer::read(&mut conn).await.ok()?.start()?;
-        Some((start, Address { remote: conn.remote, url: Some(url) }))
+        conn.pass_trial();
+        let address = Address { remote: conn.remote, url: Some(url.clone()) };
+        Some((start, Answered { address, asked_at, took: clock::now() - asked_at }))
     }
 }

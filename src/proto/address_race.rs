@@ -6,36 +6,52 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 /// Maximum number of addresses tried per name; further ones are ignored.
-const ADDRESSES_MAX: usize = 16;
+pub(crate) const ADDRESSES_MAX: usize = 16;
 
 /// Time between the starts of two attempts, unless one fails earlier.
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
+
+/// An address that has accepted a connection and failed waits this long. Otherwise it would always win against a distant member.
+const DOUBTED_DELAY: Duration = Duration::from_secs(1);
 
 /// The attempts to connect to one name. The caller makes them and reports failures.
 #[derive(Clone, Debug)]
 pub(crate) struct AddressRace {
     untried: VecDeque<SocketAddr>,
+    /// So many addresses at the back of `untried` have failed in earlier dials.
+    doubted: usize,
     /// Retried while other attempts are in progress, because a restarting member refuses connections for a
     /// moment.
     failed: VecDeque<SocketAddr>,
     under_way: usize,
-    delay: Duration,
+    /// The longest delay with which each address still gets its turn.
+    share: Duration,
     next_at: Instant,
 }
 
 impl AddressRace {
     /// A race that ends after `timeout`. `addresses` are in the system's order; the address that worked last
-    /// is tried first.
+    /// is tried first. Those in `doubted` follow all others.
     pub(crate) fn new(
         addresses: &[SocketAddr],
         worked_last: Option<SocketAddr>,
+        doubted: &[SocketAddr],
         now: Instant,
         timeout: Duration,
     ) -> Self {
-        let untried = in_order(addresses, worked_last);
-        // Every address gets its turn, even if there are many or the timeout is short.
+        let mut untried = in_order(addresses, worked_last);
+        let doubted = &doubted[..doubted.len().min(ADDRESSES_MAX - untried.len())];
+        untried.extend(doubted);
         let share = timeout / u32::try_from(untried.len().max(1)).unwrap_or(u32::MAX);
-        Self { untried, failed: VecDeque::new(), under_way: 0, delay: ATTEMPT_DELAY.min(share), next_at: now }
+        Self { untried, doubted: doubted.len(), failed: VecDeque::new(), under_way: 0, share, next_at: now }
+    }
+
+    fn is_next_doubted(&self) -> bool {
+        (1..=self.doubted).contains(&self.untried.len())
+    }
+
+    fn delay(&self) -> Duration {
+        self.share.min(if self.is_next_doubted() { DOUBTED_DELAY } else { ATTEMPT_DELAY })
     }
 
     /// The next address to connect to, if an attempt is due.
@@ -45,7 +61,7 @@ impl AddressRace {
         }
         let address = self.untried.pop_front().or_else(|| self.failed.pop_front())?;
         self.under_way += 1;
-        self.next_at = now + self.delay;
+        self.next_at = now + self.delay();
         Some(address)
     }
 
@@ -55,11 +71,15 @@ impl AddressRace {
         has_next.then_some(self.next_at)
     }
 
-    /// The attempt to connect to `address` failed: the next untried address is due at once.
+    /// The attempt to connect to `address` failed: the next untried address is due at once, unless it is doubted.
     pub(crate) fn handle_failure(&mut self, address: SocketAddr, now: Instant) {
         self.under_way = self.under_way.saturating_sub(1);
         self.failed.push_back(address);
-        self.next_at = if self.untried.is_empty() { now + self.delay } else { now };
+        if self.untried.is_empty() {
+            self.next_at = now + self.delay();
+        } else if !self.is_next_doubted() || self.under_way == 0 {
+            self.next_at = now;
+        }
     }
 }
 
@@ -98,7 +118,7 @@ mod tests {
         timeout: Duration,
     ) -> Vec<(usize, Duration)> {
         let start = Instant::now();
-        let mut race = AddressRace::new(addresses, worked_last, start, timeout);
+        let mut race = AddressRace::new(addresses, worked_last, &[], start, timeout);
         let mut tried = Vec::new();
         while let Some(at) = race.next_attempt_at() {
             assert_eq!(race.clone().poll_attempt(at - MS(1)).filter(|_| at > start), None, "too early");
@@ -132,7 +152,7 @@ mod tests {
     fn an_address_that_fails_lets_the_next_start_at_once() {
         let both = addresses(&["[2001:db8::2]:1", "192.0.2.2:1"]);
         let now = Instant::now();
-        let mut race = AddressRace::new(&both, None, now, TIMEOUT);
+        let mut race = AddressRace::new(&both, None, &[], now, TIMEOUT);
         assert_eq!(race.poll_attempt(now), Some(both[0]));
         race.handle_failure(both[0], now + MS(3));
         assert_eq!(race.poll_attempt(now + MS(3)), Some(both[1]));
@@ -145,7 +165,7 @@ mod tests {
     fn a_failed_address_is_retried_beside_an_unresponsive_one() {
         let both = addresses(&["192.0.2.2:1", "[2001:db8::2]:1"]);
         let mut now = Instant::now();
-        let mut race = AddressRace::new(&both, None, now, TIMEOUT);
+        let mut race = AddressRace::new(&both, None, &[], now, TIMEOUT);
         assert_eq!(race.poll_attempt(now), Some(both[0]));
         race.handle_failure(both[0], now);
         assert_eq!(race.poll_attempt(now), Some(both[1]));

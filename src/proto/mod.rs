@@ -4,6 +4,8 @@
 //! Nothing here reads a clock, logs, or touches a socket, so it works with any runtime, or none.
 
 pub(crate) mod address_race;
+#[cfg(feature = "io")]
+pub(crate) mod address_turns;
 pub(crate) mod answers;
 pub(crate) mod backpressure;
 pub mod codec;
@@ -23,6 +25,8 @@ pub(crate) mod postponed;
 pub(crate) mod probe;
 pub(crate) mod remotes;
 pub(crate) mod route;
+#[cfg(feature = "io")]
+pub(crate) mod shut_out;
 pub(crate) mod snapshot;
 pub(crate) mod stats;
 pub(crate) mod status;

@@ -2,12 +2,13 @@
 //! they are idle.
 
 use std::collections::VecDeque;
+use std::future::poll_fn;
 use std::io;
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::{Arc, Condvar, PoisonError};
 use std::time::Duration;
 
-use crate::sync::{Mutex, available_cpus, unpin_current_thread};
+use crate::sync::{Completion, Mutex, Waiter, available_cpus, unpin_current_thread};
 
 /// The lowest priority, for long copies, so that heartbeats on the same CPUs are not delayed.
 pub(crate) const NICE_MAX: i32 = 19;
@@ -18,6 +19,23 @@ const IDLE_TIME: Duration = Duration::from_secs(10);
 
 /// Queued jobs per thread in normal operation, also if threads of the lowest priority do not run for a while.
 const JOBS_PER_THREAD_MAX: usize = 4;
+
+/// Runs blocking work on a new thread, for a task of any runtime. If the future is dropped, that thread drops the result.
+pub(crate) async fn on_thread<T: Send + 'static>(
+    name: &str,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> io::Result<T> {
+    let completion = Arc::new(Completion::default());
+    let mut done = Waiter::new(Arc::clone(&completion));
+    let run = move || {
+        let result = catch_unwind(AssertUnwindSafe(work));
+        completion.complete(());
+        result
+    };
+    let thread = std::thread::Builder::new().name(name.to_owned()).spawn(run)?;
+    poll_fn(|cx| done.poll(cx)).await;
+    Ok(thread.join().flatten().unwrap_or_else(|panic| resume_unwind(panic)))
+}
 
 /// A pool of helper threads. Its callers limit the number of jobs.
 pub(crate) struct Helpers {

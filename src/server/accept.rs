@@ -10,7 +10,7 @@ use socket2::SockRef;
 
 use super::endpoint::Endpoint;
 use super::serve;
-use crate::error::Advised;
+use crate::error::{Advised, Shortage};
 use crate::event::Event;
 use crate::net::conn::SocketHandle;
 use crate::net::listener::{Listener, UNIX_REMOTE};
@@ -56,7 +56,7 @@ async fn run(endpoint: &Rc<Endpoint>, listener: Listener) -> io::Result<()> {
                 // The application has shut the listener down. It would stay readable forever.
                 Err(error) if error.raw_os_error() == Some(libc::EINVAL) => return Err(error),
                 // The client closed the connection before it was accepted. Try the next one.
-                Err(error) if !is_scarcity(&error) => {}
+                Err(error) if Shortage::of(&error).is_none() => {}
                 Err(error) => {
                     endpoint.cores.snapshots().note_scarcity();
                     drop(reserve.take());
@@ -80,9 +80,4 @@ fn accept(listener: &Stream) -> io::Result<(Socket, SocketAddr)> {
 
 fn report(endpoint: &Endpoint, error: &io::Error) {
     endpoint.emit(&Event::ListenerFailed { error: Advised(error).to_string() });
-}
-
-/// Returns true if descriptors or memory have run out, so that the next accept would fail too.
-fn is_scarcity(error: &io::Error) -> bool {
-    matches!(error.raw_os_error(), Some(libc::EMFILE | libc::ENFILE | libc::ENOBUFS | libc::ENOMEM))
 }

@@ -16,6 +16,10 @@ use crate::proto::limiter::{Bucket, HandshakeLimiter, Sender, Slots};
 const KEPT_MAX: usize = 512;
 const KEPT_PER_ADDRESS_MAX: usize = 256;
 
+/// The limits on handshakes and on idle connections are at least this number times that of the peers. If all peers dial at once, each
+/// has two links and a probe.
+const CONNECTIONS_PER_PEER: usize = 4;
+
 /// The limits for bodies of `POST /raft` that are read at once: 4 from each of 16 members. A working cluster hardly sends any,
 /// and each may be as large as a frame. A member posts four, and may have lost the connections of four more.
 const POSTS_MAX: usize = 64;
@@ -29,6 +33,8 @@ const ROUTED_PER_ADDRESS_MAX: usize = 16;
 
 pub(super) struct Limits {
     pub(super) failures: RefCell<HandshakeLimiter>,
+    /// Limits only the reports of the refusals that always get a response.
+    pub(super) owed_refusals: RefCell<HandshakeLimiter>,
     /// Connections that have not completed a handshake.
     pub(super) waiting: RefCell<Slots<Sender, DeadlineId>>,
     /// Idle connections between two requests.
@@ -45,6 +51,7 @@ impl Limits {
         let (handshakes_max, per_address_max) = (config.handshakes_max, config.handshakes_per_address_max);
         Self {
             failures: RefCell::default(),
+            owed_refusals: RefCell::default(),
             waiting: RefCell::new(Slots::new(handshakes_max, per_address_max)),
             kept: RefCell::new(Slots::new(KEPT_MAX, KEPT_PER_ADDRESS_MAX)),
             probes: RefCell::default(),
@@ -77,7 +84,9 @@ impl Drop for Permit {
 impl Served<'_> {
     /// Takes a slot for the connection. If there is none, the oldest connection is closed.
     pub(super) fn take_place(&self, slots: &RefCell<Slots<Sender, DeadlineId>>) {
-        let oldest = slots.borrow_mut().displace(Sender::at(self.conn.remote.ip()), self.deadline.id());
+        let for_peers = CONNECTIONS_PER_PEER * self.endpoint.shared.peers().len();
+        let sender = Sender::at(self.conn.remote.ip());
+        let oldest = slots.borrow_mut().displace(sender, self.deadline.id(), for_peers);
         oldest.into_iter().for_each(|oldest| self.endpoint.deadlines.end(oldest));
     }
 

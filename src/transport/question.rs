@@ -2,19 +2,20 @@
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, LazyLock};
-use std::{future, thread};
 
 use bytes::Bytes;
 use thiserror::Error;
 
 use super::get::{Request, exchange};
-use super::{GetError, GetOptions};
+use super::{GetError, GetOptions, GetReply};
 use crate::cores::{Cores, CoresConfig};
+use crate::error::Advised;
 use crate::proto::handshake::Refusal;
 use crate::proto::peer_url::PeerUrl;
 use crate::routes::{QUESTION_BYTES_MAX, QUESTION_PATH};
 use crate::runtime::driver::stand_in::random;
-use crate::sync::{Completion, Spin, Waiter};
+use crate::runtime::helpers::on_thread;
+use crate::sync::Spin;
 
 /// Each question begins at the next address of its name. The resolver would put the nearest one first every time, which may be that
 /// of the asking process.
@@ -49,7 +50,7 @@ pub enum AskError {
 /// Asks the member at this peer URL or `host:port` a question, which its engine gets as [`Input::Question`](crate::Input::Question).
 ///
 /// The caller needs no transport and no IDs, so the answer can tell it those. Any async runtime will do. If the name has several
-/// addresses, repeated questions reach each of them. Dropping the future cancels the question.
+/// addresses, repeated questions reach each of them, and one at which TLS fails or another program answers is passed over. Dropping the future cancels the question.
 ///
 /// ```no_run
 /// # async fn join() -> Result<(), raftring::AskError> {
@@ -61,21 +62,15 @@ pub enum AskError {
 /// ```
 ///
 /// # Errors
-/// If there is no answer, by default within 5 s. The question is sent once. It may arrive even after an error, or if the future is dropped.
+/// If there is no answer, by default within 5 s. No engine gets the question twice. It may arrive even after an error, or if the future is dropped.
 pub async fn ask(seed: &str, question: impl Into<Bytes>, options: &GetOptions) -> Result<Bytes, AskError> {
-    let completion = Arc::new(Completion::default());
-    let mut answer = Waiter::new(Arc::clone(&completion));
     let seed = seed.to_owned();
     let question: Bytes = question.into();
     let options = options.clone();
     let cancel = CancelOnDrop(Arc::default());
     let is_cancelled = Arc::clone(&cancel.0);
-    let work = move || completion.complete(ask_until(is_cancelled, &seed, &question, &options));
-    thread::Builder::new()
-        .name("raftring-ask".to_owned())
-        .spawn(work)
-        .map_err(|error| AskError::System(error.to_string()))?;
-    future::poll_fn(|cx| answer.poll(cx)).await
+    let work = move || ask_until(is_cancelled, &seed, &question, &options);
+    on_thread("raftring-ask", work).await.map_err(|error| AskError::System(Advised(&error).to_string()))?
 }
 
 struct CancelOnDrop(Arc<AtomicBool>);
@@ -108,6 +103,8 @@ fn ask_until(
     let mut request = Request::new(options, url.as_str(), QUESTION_PATH, Some(question))?;
     request.is_cancelled = is_cancelled;
     request.first_address = Some(NEXT_ADDRESS.fetch_add(1, Relaxed));
+    // A proxy may have passed the question on before its own 5xx.
+    request.is_of_stranger = |reply| reply.status < 500 && !is_answer(reply);
     let mut settings = CoresConfig::unpinned(1);
     settings.spin = Spin::Never;
     let cores = Cores::start(&settings).map_err(|error| AskError::System(error.to_string()))?;
@@ -115,8 +112,7 @@ fn ask_until(
     let is = |refusal: Refusal| {
         reply.status == refusal.status() && reply.body.trim_ascii_end() == refusal.text().as_bytes()
     };
-    // Other web servers name no cluster.
-    if reply.status == 200 && reply.cluster_id.is_some() {
+    if is_answer(&reply) {
         Ok(reply.body.into())
     } else if is(Refusal::HostSilent) {
         Err(AskError::Declined)
@@ -125,4 +121,9 @@ fn ask_until(
     } else {
         Err(AskError::NoSeed(reply.status))
     }
+}
+
+/// Other web servers name no cluster.
+const fn is_answer(reply: &GetReply) -> bool {
+    reply.status == 200 && reply.cluster_id.is_some()
 }

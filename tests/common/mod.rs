@@ -17,7 +17,6 @@ use raftring_testkit::{PATIENCE, wait_until};
 pub mod client;
 pub mod dead_endpoint;
 pub mod follower;
-pub mod own_process;
 pub mod scripted;
 #[cfg(feature = "rustls")]
 pub mod tls;

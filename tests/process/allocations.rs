@@ -12,10 +12,10 @@ use std::sync::mpsc::channel;
 use raftring::raftpb::Message;
 use raftring::{Bytes, Priority};
 
-use crate::common::own_process::is_alone;
 use crate::counting::uncounted;
 use cluster::{Appends, Cluster};
 use meter::{Cost, Meter};
+use raftring_testkit::own_process::is_alone;
 
 /// The followers of most tests. Their rounds are short, and so they stay warm on a slow machine.
 const FOLLOWERS: u64 = 4;

@@ -2,9 +2,9 @@
 
 use std::fs;
 
-use crate::common::own_process::is_alone;
 use raftring::internals::{pin_current_thread, unpin_current_thread};
 use raftring::{Cores, CoresConfig, Spin, available_cpus};
+use raftring_testkit::own_process::is_alone;
 
 /// The allowed CPUs of each core thread with this name, as Linux lists them.
 fn allowed(name: &str) -> Vec<String> {

@@ -8,8 +8,8 @@ use raftring::{
 use raftring_testkit::PATIENCE;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use crate::common::own_process::is_alone;
 use crate::common::{CLUSTER, disable_timeouts};
+use raftring_testkit::own_process::is_alone;
 
 const MEMBERS: u64 = 17;
 

@@ -10,6 +10,8 @@ mod allocations;
 mod cpus;
 #[cfg(feature = "zstd")]
 mod histories;
+#[cfg(feature = "tokio")]
+mod limits;
 mod queues;
 mod scale;
 mod shared_cpu;

@@ -5,13 +5,13 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use crate::common::follower::{Follower, entry, message, start_leader};
-use crate::common::own_process::is_alone;
 use crate::common::{Member, app, peer_stats};
 use crate::counting::live_bytes;
 use raftring::internals::SPARE_ITEMS;
 use raftring::proto::stream::ENCODED_BYTES_MAX;
 use raftring::raftpb::Message;
 use raftring::{Cores, CoresConfig};
+use raftring_testkit::own_process::is_alone;
 use raftring_testkit::wait_until;
 
 /// The capacity of a queue.

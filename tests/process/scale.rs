@@ -6,7 +6,6 @@ use std::sync::atomic::{AtomicIsize, AtomicUsize, Ordering};
 use std::sync::mpsc::channel;
 use std::time::{Duration, Instant};
 
-use crate::common::own_process::is_alone;
 use crate::common::{
     CLUSTER, CORE_OPERATIONS, app, core_stats, descriptors, disable_timeouts, resident_bytes,
 };
@@ -16,6 +15,7 @@ use raftring::{
     Config, CoreStats, Cores, CoresConfig, Direction, Event, Listen, MemberId, Origin, Placement, Raft,
     SnapshotStatus, Transport, Via,
 };
+use raftring_testkit::own_process::is_alone;
 use raftring_testkit::{PATIENCE, wait_until};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 

@@ -6,12 +6,12 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use crate::common::core_stats;
-use crate::common::own_process::is_alone;
 use raftring::raftpb::{Message, MessageType};
 use raftring::{
     Config, Cores, CoresConfig, Listen, MemberId, Origin, Placement, Raft, SnapshotStatus, Spin, Transport,
     available_cpus,
 };
+use raftring_testkit::own_process::is_alone;
 use raftring_testkit::{Need, skip, wait_until};
 use rustix::thread::{CpuSet, Pid, sched_setaffinity};
 use rustix::time::{ClockId, clock_gettime};

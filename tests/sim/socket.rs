@@ -21,7 +21,12 @@ pub(crate) const DEAD_PORT: u16 = 1;
 /// The time that a write takes.
 const WRITE_TIME: Duration = us(10);
 
-pub(crate) const KERNEL: SimulatedKernel = SimulatedKernel { connect, random: || random(0..u64::MAX) };
+pub(crate) const KERNEL: SimulatedKernel = SimulatedKernel {
+    connect,
+    look_up: |_| Ok(network(|network| network.named.iter().map(|host| address(*host, 0)).collect())),
+    lookup_time: || network(|network| network.lookup_time),
+    random: || random(0..u64::MAX),
+};
 
 thread_local! {
     /// The member whose core has a turn.

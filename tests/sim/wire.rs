@@ -22,7 +22,7 @@ use crate::plan::Plan;
 pub(crate) const HOSTS: usize = 6;
 
 /// A process is admitted or refused within this time: the limit of its handshake, and the longest wait for a probe.
-const CLAIM_TIME: Duration = ms(3_000);
+const CLAIM_TIME: Duration = ms(3_500);
 
 thread_local! {
     static NETWORK: RefCell<Network> = RefCell::default();
@@ -42,6 +42,13 @@ pub(crate) struct Network {
     pub(crate) waiting: [Vec<Waker>; HOSTS],
     /// For each host, true if nothing listens there.
     pub(crate) refuses: [bool; HOSTS],
+    /// For each host, true if it drops all attempts to connect.
+    pub(crate) is_silent: [bool; HOSTS],
+    /// For each host, the further delay of its segments.
+    pub(crate) distances: [Duration; HOSTS],
+    /// The hosts to which any name resolves, and the time that a lookup takes.
+    pub(crate) named: Vec<usize>,
+    pub(crate) lookup_time: Duration,
     /// Each request for the `message` stream is reset.
     pub(crate) is_urgent_blocked: bool,
     events: BinaryHeap<Reverse<(Instant, Event)>>,
@@ -177,6 +184,11 @@ impl Network {
         self.connections.iter().filter(move |it| pair.iter().all(|member| it.members.contains(member)))
     }
 
+    fn latency(&self, connection: usize) -> Duration {
+        let [one, other] = self.connections[connection].members;
+        self.plan.latency + self.distances[one] + self.distances[other]
+    }
+
     pub(crate) fn has_corrupt(&self, pair: Pair) -> bool {
         self.between(pair).any(|connection| connection.is_corrupt)
     }
@@ -195,10 +207,14 @@ impl Network {
         let follows_corrupt = corrupted_at.is_some_and(|at| now() < at + CLAIM_TIME);
         let may_close = CONNECTION_AFTER_CORRUPT_HANDSHAKE.count(1, follows_corrupt);
         self.connections.push(Connection { members: [from, to], may_close, ..Connection::default() });
+        if self.is_silent[to] {
+            self.connections[connection].pipes[0].writable_at = Some(now() + Duration::from_hours(1));
+            return End { connection, side: 0 };
+        }
         self.backlogs[to].push(End { connection, side: 1 });
         self.wake(to, now());
         if self.plan.has_slow_connects {
-            self.delay_writes(End { connection, side: 0 }, now() + 2 * self.plan.latency);
+            self.delay_writes(End { connection, side: 0 }, now() + 2 * self.latency(connection));
         }
         // A pause stands for an outage of the path, so no connect completes meanwhile.
         let outage = self.between([from, to]).filter_map(|it| it.pipes[0].paused_until).max();
@@ -270,11 +286,12 @@ impl Network {
 
     /// The other end reads the end of the stream after the last byte.
     fn close(&mut self, end: End) {
+        let latency = self.latency(end.connection);
         let connection = &mut self.connections[end.connection];
         let reader = connection.members[1 - end.side];
         let pipe = &mut connection.pipes[end.side];
         if !pipe.vanishes && pipe.closes_at.is_none() {
-            let at = pipe.next_arrival(self.plan.latency + self.plan.delay_max);
+            let at = pipe.next_arrival(latency + self.plan.delay_max);
             pipe.closes_at = Some(at);
             self.wake(reader, at);
         }
@@ -318,13 +335,14 @@ impl Network {
     }
 
     fn put_segment(&mut self, end: End, bytes: Bytes) {
+        let latency = self.latency(end.connection);
         let connection = &mut self.connections[end.connection];
         let reader = connection.members[1 - end.side];
         let pipe = &mut connection.pipes[end.side];
         pipe.written += bytes.len();
         pipe.unacked += bytes.len();
         if !pipe.vanishes && pipe.closes_at.is_none() {
-            let at = pipe.next_arrival(self.plan.latency + random(ms(0)..=self.plan.delay_max));
+            let at = pipe.next_arrival(latency + random(ms(0)..=self.plan.delay_max));
             pipe.segments.push_back((at, bytes));
             self.wake(reader, at);
         }

@@ -90,7 +90,6 @@ fn start(id: u64, cores: &Cores, record: &Arc<Record>) -> Transport {
     config.listen = Listen::Address(([127, 0, 0, 1], 0).into());
     // A post would overtake the appends of a link.
     config.post_fallback = false;
-    config.handshakes_per_address_max = config.handshakes_max;
     Transport::start(config, cores, Arc::new(Application(id, Arc::clone(record)))).expect("it starts")
 }
 

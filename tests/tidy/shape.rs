@@ -6,7 +6,8 @@ use crate::source::{File, Tree, has_word, root};
 
 /// The files that own raw memory or make system calls, and a counting allocator of the tests, because safe
 /// code cannot observe every allocation.
-const UNSAFE_FILES: [&str; 6] = [
+const UNSAFE_FILES: [&str; 7] = [
+    "perf/src/children.rs",
     "src/buf/prefetch.rs",
     "src/net/sys.rs",
     "src/runtime/driver/rent.rs",

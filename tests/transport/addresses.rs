@@ -12,7 +12,7 @@ use crate::common;
 use crate::common::dead_endpoint::DeadEndpoint;
 use crate::common::{Member, app};
 use raftring::raftpb::{Message, MessageType};
-use raftring::{Config, Cores, CoresConfig, Direction, Event, Listen, StartError, Transport};
+use raftring::{Config, Cores, CoresConfig, DialError, Direction, Event, Listen, StartError, Transport};
 use raftring_testkit::{Need, PATIENCE, skip, wait_until};
 use socket2::SockRef;
 
@@ -212,8 +212,8 @@ fn a_stale_unix_socket_is_replaced_and_one_in_use_is_not() {
 fn clients_of_a_unix_socket_count_as_one_address() {
     let (cores, name) = (cores(), socket_name());
     let member = start(1, &cores, Listen::Unix(name.clone()));
-    // Idle connections: 32 of one address may wait, so the oldest is closed.
-    let mut idle: Vec<_> = (0..40).map(|_| UnixStream::connect(&name).expect("it accepts")).collect();
+    // Idle connections: 256 may wait, so the oldest is closed.
+    let mut idle: Vec<_> = (0..260).map(|_| UnixStream::connect(&name).expect("it accepts")).collect();
     idle[0].set_read_timeout(Some(PATIENCE)).expect("a timeout");
     assert_eq!(idle[0].read(&mut [0]).expect("the end"), 0);
     let mut last = idle.pop().expect("the newest");
@@ -229,6 +229,19 @@ fn clients_of_a_unix_socket_count_as_one_address() {
         _ => false,
     };
     wait_until("it is reported", || member.application.saw(reported));
+    stop(&member);
+}
+
+#[test]
+fn errors_about_a_link_local_address_name_its_zone() {
+    let cores = cores();
+    let refused = try_to_start(&cores, at("[fe80::1]:0")).expect_err("it has no zone");
+    assert!(refused.to_string().contains("zone"), "{refused}");
+    let address = LOOPBACK.parse().expect("an address");
+    let member = Member::start(1, &cores, address, |config| config.allow_plaintext = true);
+    member.transport().add_peer(2, ["http://[fe80::1]:2380"]).expect("a valid peer");
+    let names_zone = |event: &Event| matches!(event, Event::DialFailed { error: DialError::Local(text), .. } if text.contains("zone"));
+    wait_until("the dial fails", || member.application.saw(names_zone));
     stop(&member);
 }
 

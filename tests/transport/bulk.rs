@@ -73,7 +73,6 @@ fn flood(driver: Driver) {
     let start = |id: u64| {
         let mut config = Config::new(id, 1);
         config.listen = Listen::Address(([127, 0, 0, 1], 0).into());
-        config.handshakes_per_address_max = config.handshakes_max;
         disable_timeouts(&mut config);
         let started = Transport::start(config, &cores[usize::from(id > 1)], receiver.clone());
         started.expect("a transport").stop_on_drop()

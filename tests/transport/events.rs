@@ -305,6 +305,26 @@ mod with_tracing {
 }
 
 #[test]
+fn a_link_that_breaks_again_and_again_is_a_warning_that_names_the_cause() {
+    let pair = crate::common::Pair::start_with(|config| {
+        if config.id.0 == 2 {
+            config.frames.frame_bytes_max = 64 << 10;
+        }
+    });
+    let mut too_large = crate::common::app(1, 1);
+    too_large.entries[0].data = Some(vec![7; 100_000].into());
+    let is_warning = |event: &Event| {
+        matches!(event, Event::LinkUnstable { .. })
+            && event.level() == raftring::Level::Warn
+            && event.to_string().contains("the same limits")
+    };
+    raftring_testkit::wait_until("the receiver warns", || {
+        pair.one.transport().send([too_large.clone()]);
+        pair.two.application.saw(is_warning)
+    });
+}
+
+#[test]
 fn a_send_buffer_that_limits_a_link_is_a_warning_that_names_the_setting() {
     let event = Event::SendBufferLimits {
         peer: raftring::MemberId(2),

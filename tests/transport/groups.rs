@@ -218,6 +218,38 @@ fn each_broken_link_is_reported_once_to_each_group() {
 }
 
 #[test]
+fn an_old_handle_does_not_affect_the_successor_of_its_group() {
+    let pair = pair();
+    let old = open(&pair, 7);
+    old.iter().for_each(|(group, _)| group.close());
+    let [(one, sender), (_, receiver)] = open(&pair, 7);
+    for (group, _) in &old {
+        group.remove_replica(72);
+        group.close();
+    }
+    one.send([message(7, MessageType::MsgVote, 5)]);
+    wait_until("the successor gets its message", || receiver.indexes() == [5]);
+    pair.one.transport().break_connections(2);
+    wait_until("it learns of broken links", || *sender.unreachable.lock().expect("no panic") == [72; 2]);
+    assert!(old[0].1.unreachable.lock().expect("no panic").is_empty());
+}
+
+#[test]
+fn a_broken_link_is_reported_to_the_groups_that_have_a_replica_there_now() {
+    let pair = pair();
+    let [(moved, away), (doubled, stays)] = [7, 8].map(|id| {
+        let [one, _] = open(&pair, id);
+        one
+    });
+    moved.add_replica(72, 3);
+    doubled.add_replica(83, 2);
+    doubled.remove_replica(82);
+    pair.one.transport().break_connections(2);
+    wait_until("both are reported", || *stays.unreachable.lock().expect("no panic") == [83; 2]);
+    assert!(away.unreachable.lock().expect("no panic").is_empty());
+}
+
+#[test]
 fn injected_faults_apply_to_groups() {
     let pair = pair();
     let [(one, _), (_, replica)] = open(&pair, 7);

@@ -5,17 +5,18 @@ use std::assert_matches;
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::Write;
-use std::net::{TcpListener, ToSocketAddrs, UdpSocket};
+use std::net::{SocketAddr, TcpListener, ToSocketAddrs, UdpSocket};
 use std::os::fd::AsFd;
 use std::process::Command;
 use std::time::Duration;
 
-use crate::common::{CORE_OPERATIONS, Member, NEVER, Pair, app, core_stats, own_process};
+use crate::common::{CORE_OPERATIONS, Member, NEVER, Pair, app, core_stats};
 use raftring::raftpb::{Message, MessageType, Snapshot, SnapshotMetadata};
 use raftring::{
     AskError, Config, Cores, CoresConfig, DialError, Direction, Event, FileSource, GetError, GetOptions,
     MemberId, RoundTripper, SnapshotError, SnapshotStatus, TlsError, Via, blocking_ask, get,
 };
+use raftring_testkit::own_process;
 use raftring_testkit::{Need, PATIENCE, is_isolated, run_isolated, skip, wait_until};
 use rustix::process::{PidfdFlags, PidfdGetfdFlags, getpid, pidfd_getfd, pidfd_open};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
@@ -292,6 +293,66 @@ fn a_name_with_an_unresponsive_first_address_is_reached_at_the_next() {
     assert_eq!(connecting(), 0);
     for core in 0..cores.count() {
         wait_until("no operation is left", || core_stats(&cores, core).operations == CORE_OPERATIONS);
+    }
+}
+
+/// Makes `two.test` resolve to two addresses. Returns them with a port, in the order of the system.
+fn name_two_addresses() -> [SocketAddr; 2] {
+    replace_file("/etc/hosts", "127.0.0.2 two.test\n127.0.0.3 two.test\n");
+    replace_file("/etc/host.conf", "multi on\n");
+    let addresses = ("two.test", 2380).to_socket_addrs().expect("it is in the file");
+    Vec::from_iter(addresses).try_into().expect("it has two")
+}
+
+#[test]
+fn a_snapshot_passes_over_an_address_of_another_cluster_and_names_it() {
+    if !is_isolated() {
+        return;
+    }
+    let [outdated, own] = name_two_addresses();
+    let cores = Cores::start(&CoresConfig::unpinned(1)).expect("cores start");
+    let _stranger = Member::start(2, &cores, outdated, |config| config.cluster_id = 9.into());
+    let one = Member::start(1, &cores, "127.0.0.1:0".parse().expect("an address"), |_| ());
+    one.transport().add_peer(2, ["http://two.test:2380"]).expect("a valid peer");
+    let is_named =
+        |event: &Event| matches!(event, Event::AddressFailed { address, .. } if *address == outdated);
+    wait_until("a dial names the address", || one.application.saw(is_named));
+    let two = Member::start(2, &cores, own, |_| ());
+    two.transport().add_peer(1, ["http://127.0.0.1:1"]).expect("a valid peer");
+    wait_until("a snapshot reaches the member", || {
+        let database = raftring::MemorySource::new("state");
+        match one.transport().send_snapshot(snapshot(), database).wait(PATIENCE) {
+            Some(Err(SnapshotError::Refused(text))) => {
+                assert!(text.contains(&outdated.to_string()), "{text}");
+                false
+            }
+            outcome => matches!(outcome, Some(Err(SnapshotError::SinkFailed { .. }))),
+        }
+    });
+    assert_eq!(one.transport().until_active(2).wait(PATIENCE), Ok(()));
+}
+
+#[test]
+fn each_question_passes_over_an_address_without_a_seed() {
+    if !is_isolated() {
+        return;
+    }
+    let [outdated, own] = name_two_addresses();
+    let cores = Cores::start(&CoresConfig::unpinned(1)).expect("cores start");
+    let _stranger = Member::start(2, &cores, outdated, without_tls);
+    let mut config = Config::new(1, crate::common::CLUSTER);
+    config.listen = raftring::Listen::Address(own);
+    config.route_timeout = PATIENCE;
+    let (_peers, mut inputs) = raftring::Inputs::<()>::start(config).expect("it starts");
+    std::thread::spawn(move || {
+        while let Some(input) = inputs.recv() {
+            if let raftring::Input::Question { responder, .. } = input {
+                responder.respond("yes");
+            }
+        }
+    });
+    for _ in 0..4 {
+        assert_eq!(blocking_ask("two.test:2380", "?", &GetOptions::within(PATIENCE)), Ok("yes".into()));
     }
 }
 

@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::common::{Application, core_stats, own_process};
+use crate::common::{Application, core_stats};
 use raftring::proto::version::Version;
 use raftring::raftpb::{Message, MessageType};
 use raftring::{
     Config, Cores, CoresConfig, Driver, Listen, MemberId, PeerError, Placement, SnapshotSource,
     SnapshotStatus, Spin, StartError, Transport, available_cpus,
 };
+use raftring_testkit::own_process;
 use raftring_testkit::{Need, PATIENCE, skip};
 
 /// The error of a transport that is started with these settings.

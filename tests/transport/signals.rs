@@ -7,8 +7,8 @@ use raftring_testkit::PATIENCE;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::common::own_process::is_alone;
 use crate::common::{Pair, app};
+use raftring_testkit::own_process::is_alone;
 
 /// Signals each thread of this process: the kernel prefers the one whose id is given.
 fn interrupt_all_threads() {

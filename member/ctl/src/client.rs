@@ -104,7 +104,7 @@ impl Client {
             None => get(&self.cores, &options, url, path),
         };
         reply.map_err(|error| match error {
-            GetError::Connect(cause) => unsent(Exit::Unreachable.because(cause)),
+            GetError::Connect(cause) | GetError::Local(cause) => unsent(Exit::Unreachable.because(cause)),
             GetError::Url(_) | GetError::Options(_) => unsent(Exit::Usage.because(error)),
             GetError::Tls(TlsError::File(error)) => {
                 let flag = vocabulary(error.setting).unwrap_or(error.setting);

@@ -137,7 +137,7 @@ fn with_io_kind(error: Box<dyn Error + Send + Sync>) -> io::Error {
 /// What helps if the database cannot be opened. An error of the operating system does not mean that the file is damaged.
 pub(crate) fn cure_of_open(error: &(dyn Error + 'static)) -> String {
     let Some(errno) = io_cause(error).and_then(io::Error::raw_os_error) else {
-        return "if it is damaged and a majority of the members runs, move the directory away and start again"
+        return "if it is damaged and a majority of the members runs without this one, move the directory away and start again"
             .to_owned();
     };
     let cure = Failure::from(io::Error::from_raw_os_error(errno)).cure();

@@ -28,8 +28,7 @@ impl Config {
                 }
                 Level::Info | Level::Debug => slog::info!(logger, "{}", line),
             };
-            let observer = LogObserver::spawn(Level::Info, log)
-                .map_err(|error| Failure::Start(format!("a thread cannot be started: {error}")))?;
+            let observer = LogObserver::spawn(Level::Info, log).map_err(crate::system::host::no_thread)?;
             self.observer = Arc::new(observer);
         }
         Ok(self)

@@ -11,6 +11,7 @@ use raftring::Transport;
 
 use super::admin::Admin;
 use crate::error::{catching, lock};
+use crate::system::host::no_thread;
 use crate::system::running::Running;
 use crate::system::start_control::StartControl;
 use crate::{Config, Failure, Member, Pending, StartProgress, StateMachine};
@@ -148,19 +149,12 @@ impl<S: StateMachine, M: Send + 'static> Starting<S, M> {
                 let _ = release.send(Ok(()));
             }
         });
-        if let Err(error) = &spawned {
-            let failure = Failure::Start(format!("a thread cannot be started: {error}"));
+        let released = spawned.is_ok().then_some(released);
+        if let Err(failure) = spawned.map_err(no_thread) {
             control.report(StartProgress::Failed(failure.to_string()));
             outcome = Pending::new(failure).1;
         }
-        Self {
-            control,
-            outcome,
-            member,
-            state: PhantomData,
-            claim: Some(claim),
-            released: spawned.ok().map(|_| released),
-        }
+        Self { control, outcome, member, state: PhantomData, claim: Some(claim), released }
     }
 
     /// Blocks this thread until the member has started.

@@ -15,6 +15,7 @@ use super::router::Router;
 use crate::disk::Dir;
 use crate::error::catching;
 use crate::group::status::view::View;
+use crate::os_error::{Shared, with_context};
 use crate::shards::health::cluster_view::awaited;
 use crate::shards::storage::files::{self, Files};
 use crate::shards::storage::replica_keys::PublishedKeys;
@@ -177,7 +178,8 @@ fn check_any_has_opened(registry: &ReplicaRegistry) -> Result<(), Failure> {
     }
     match first {
         Some((shard, Failure::Open(error))) => {
-            Err(Failure::Open(Arc::new(io::Error::new(error.kind(), format!("shard {shard}: {error}")))))
+            let error = io::Error::new(error.kind(), Shared(error));
+            Err(Failure::Open(Arc::new(with_context(error, format!("shard {shard}")))))
         }
         Some((_, damage)) => Err(damage),
         None => Ok(()),

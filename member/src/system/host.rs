@@ -2,8 +2,11 @@
 
 use std::cell::Cell;
 use std::hash::{BuildHasher, RandomState};
+use std::io;
 use std::thread::{self, JoinHandle};
 use std::time::UNIX_EPOCH;
+
+use raftring::StartError;
 
 use crate::Failure;
 use crate::pending::ANSWERS_FOR;
@@ -24,7 +27,12 @@ pub(crate) fn spawn<T: Send + 'static>(
         ANSWERS_FOR.set(member);
         run()
     });
-    thread.map_err(|error| Failure::Start(format!("a thread cannot be started: {error}")))
+    thread.map_err(no_thread)
+}
+
+/// The system has refused a thread.
+pub(crate) fn no_thread(error: io::Error) -> Failure {
+    Failure::Start(StartError::System(error).to_string())
 }
 
 /// Returns the wall clock, in microseconds since 1970.

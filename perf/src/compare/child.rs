@@ -4,7 +4,7 @@ use std::env;
 use std::fs::{self, File};
 use std::io::BufReader;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Child, Output, Stdio};
 use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
@@ -13,6 +13,7 @@ use anyhow::{Context, Result, bail, ensure};
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::suite::Case;
+use crate::children;
 use crate::cli::{DEFAULT_DURATION, DEFAULT_WARMUP, DriverName};
 use crate::engine::{BASELINES, Baseline};
 use crate::machine::Machine;
@@ -132,7 +133,7 @@ impl Program {
             fs::remove_file(&json).with_context(|| format!("cannot replace {}", json.display()))?;
         }
         let (arguments, machine) = (self.arguments(case), Machine::watch(cores));
-        let child = Command::new(&self.path)
+        let child = children::command(&self.path)
             .args(&arguments)
             .args(case.cores(cores))
             .arg("--json")
@@ -239,7 +240,7 @@ mod tests {
 
     #[test]
     fn a_stopped_program_is_killed() {
-        let child = Command::new("sh").args(["-c", "kill -STOP $$"]).spawn().expect("it starts");
+        let child = children::command("sh").args(["-c", "kill -STOP $$"]).spawn().expect("it starts");
         let pid = Pid::from_child(&child);
         let error = wait_or_kill(child, Duration::from_millis(50)).expect_err("it never exits");
         assert_eq!(error.to_string(), "it did not exit within 50ms, and was killed");

@@ -5,19 +5,17 @@
 use std::io::{ErrorKind, Read, Write, stdin};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream};
 use std::os::fd::{AsFd, OwnedFd};
-use std::process::Command;
 use std::time::{Duration, Instant};
 use std::{env, thread};
 
 use anyhow::{Context, Result, bail, ensure};
 use raftring::{Driver, Spin};
 use rustix::event::{PollFd, PollFlags, poll};
-use rustix::process::{Signal, set_parent_process_death_signal};
-use socket2::{SockRef, TcpKeepalive};
 
 use crate::affinity;
+use crate::children;
 use crate::cli::FollowArgs;
-use crate::control::{Reply, Request, receive_line, send_line};
+use crate::control::{HEARTBEAT, Reply, Request, SILENCE_MAX, receive_line, send_line};
 use crate::followers::Ports;
 use crate::measure::clock::cpu_ns;
 use crate::measure::player::{Player, allow_descriptors};
@@ -119,7 +117,6 @@ pub(crate) fn take_over(player: &dyn Player, args: &FollowArgs) -> Result<()> {
     let handover =
         env::var(HANDOVER).context("start raftring-perf follow, which starts this program for its runs")?;
     let (address, run): (SocketAddr, Run) = serde_json::from_str(&handover)?;
-    set_parent_process_death_signal(Some(Signal::KILL))?;
     let control = TcpStream::from(stdin().as_fd().try_clone_to_owned()?);
     let listeners = listen_on_all(address, run.count);
     let reply = listeners.and_then(|listeners| follow(player, args, &run, listeners, &control));
@@ -137,7 +134,7 @@ fn hand_over(run: &Run, listeners: Vec<TcpListener>, control: &TcpStream) -> Res
     );
     let address = listeners[0].local_addr()?;
     drop(listeners);
-    let status = Command::new(env::current_exe()?.with_file_name(name))
+    let status = children::command(env::current_exe()?.with_file_name(name))
         .args(env::args_os().skip(1))
         .env(HANDOVER, serde_json::to_string(&(address, run))?)
         .stdin(OwnedFd::from(control.try_clone()?))
@@ -225,19 +222,21 @@ fn follow(
     Ok(Reply::Done { cpu_ns: measured })
 }
 
-/// Waits until the leader ends the control connection, or its machine no longer answers. Returns the CPU time between the
-/// first and the last byte of the leader.
+/// Waits until the leader ends the control connection, or is silent. Returns the CPU time between its first and its last mark.
 fn wait_for_end(mut control: &TcpStream) -> Result<u64> {
-    let keepalive = TcpKeepalive::new().with_time(REQUEST_MAX).with_interval(REQUEST_MAX).with_retries(2);
-    SockRef::from(control).set_tcp_keepalive(&keepalive)?;
-    control.set_read_timeout(None)?;
+    control.set_read_timeout(Some(SILENCE_MAX))?;
     let (mut opened, mut measured) = (None, 0);
+    let mut byte = [0];
     loop {
-        match control.read(&mut [0]) {
+        match control.read(&mut byte) {
             Ok(0) => return Ok(measured),
+            Ok(_) if byte == [HEARTBEAT] => {}
             Ok(_) => {
                 let now = cpu_ns();
                 measured = now - *opened.get_or_insert(now);
+            }
+            Err(error) if error.kind() == ErrorKind::WouldBlock => {
+                bail!("the leader was paused or cut off for {SILENCE_MAX:?}, so its run has ended here")
             }
             Err(error) if error.kind() == ErrorKind::Interrupted => {}
             Err(error) => bail!("the leader ended during the run: {error}"),

@@ -4,12 +4,13 @@ use std::collections::BTreeSet;
 use std::io::Write;
 use std::net::{Ipv4Addr, Shutdown, SocketAddr};
 use std::sync::Arc;
+use std::thread;
 use std::time::Instant;
 
 use anyhow::{Result, ensure};
 use serde::{Deserialize, Serialize};
 
-use crate::control::{LATE_MAX, REPLY_MAX, Remote, connect_to_all, wait_for};
+use crate::control::{HEARTBEAT, HEARTBEAT_INTERVAL, LATE_MAX, REPLY_MAX, Remote, connect_to_all, wait_for};
 pub use crate::control::{Reply, Request, stop};
 use crate::followers::Ports;
 use crate::measure::certificate::Pem;
@@ -110,7 +111,26 @@ impl Remotes {
             run.number += run.count;
         }
         let deadline = Instant::now() + REPLY_MAX;
-        self.0.iter().try_for_each(|remote| remote.reply(deadline).map(drop))
+        self.0.iter().try_for_each(|remote| remote.reply(deadline).map(drop))?;
+        if !self.is_empty() {
+            self.send_heartbeats()?;
+        }
+        Ok(())
+    }
+
+    /// Starts a thread that ends with the run.
+    fn send_heartbeats(&self) -> Result<()> {
+        let remotes = Arc::downgrade(&self.0);
+        let beat = move || {
+            while let Some(remotes) = remotes.upgrade() {
+                // `finish` reports a follower that has ended.
+                remotes.iter().for_each(|to| _ = (&to.control).write_all(&[HEARTBEAT]));
+                drop(remotes);
+                thread::sleep(HEARTBEAT_INTERVAL);
+            }
+        };
+        thread::Builder::new().name("heartbeats".to_owned()).spawn(beat)?;
+        Ok(())
     }
 
     /// Makes the followers measure their CPU time while `meter` measures.

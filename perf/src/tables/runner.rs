@@ -7,6 +7,7 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 
 use crate::checkout::Checkout;
+use crate::children;
 use crate::compare::figures;
 use crate::output::complain;
 use crate::results::measurements::{self, Measurements};
@@ -42,7 +43,7 @@ impl Runner<'_> {
         flags: &str,
     ) -> Result<Vec<Report>> {
         let directory = self.results.join(name);
-        let mut script = Command::new(self.checkout.root.join("perf/run.sh"));
+        let mut script = children::command(self.checkout.root.join("perf/run.sh"));
         script.args((self.checkout.profile == "lto").then_some("--lto")).arg(command);
         script.args(rivals.iter().map(|rival| format!("--rival={rival}")));
         script.arg("--results").arg(&directory).arg(format!("--rounds={}", self.rounds));
@@ -66,7 +67,7 @@ impl Runner<'_> {
     ) -> Result<Vec<Measurements>> {
         self.checkout.build(&["--package=raftring-engines", "--features", feature, "--bin", program])?;
         let json = self.results.join(format!("{name}.json"));
-        let mut command = Command::new(self.checkout.program(program));
+        let mut command = children::command(self.checkout.program(program));
         command.args(arguments).arg("--json").arg(&json).arg(format!("--rounds={}", self.rounds));
         self.run(name, &mut command)?;
         measurements::read(&json)

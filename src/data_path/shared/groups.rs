@@ -3,7 +3,7 @@
 use std::sync::{Arc, OnceLock, RwLockReadGuard};
 
 use arc_swap::ArcSwap;
-use rustc_hash::FxHashMap;
+use rustc_hash::{FxHashMap, FxHashSet};
 use smallvec::SmallVec;
 
 use crate::config::Config;
@@ -27,8 +27,26 @@ type Part = FxHashMap<GroupId, Arc<OpenGroup>>;
 pub(crate) struct Groups {
     /// They are made for the first group.
     parts: OnceLock<Box<[ArcSwap<Part>]>>,
-    /// The number of open groups. Each change holds this lock.
-    count: Mutex<usize>,
+    /// Each change holds this lock.
+    index: Mutex<Index>,
+}
+
+#[derive(Default)]
+struct Index {
+    /// The number of open groups.
+    count: usize,
+    /// For each member, the open groups that have a replica there.
+    at_member: FxHashMap<MemberId, FxHashSet<GroupId>>,
+}
+
+impl Index {
+    fn unlist(&mut self, id: GroupId, member: MemberId) {
+        let Some(ids) = self.at_member.get_mut(&member) else { return };
+        ids.remove(&id);
+        if ids.is_empty() {
+            self.at_member.remove(&member);
+        }
+    }
 }
 
 /// The upper bits of this product spread any IDs, and differ from the hash within a part.
@@ -53,7 +71,7 @@ impl Groups {
     }
 
     pub(crate) fn open(&self, group: &Arc<OpenGroup>) -> Result<(), GroupError> {
-        let mut count = self.count.lock();
+        let mut index = self.index.lock();
         let parts = self.parts.get_or_init(|| {
             let empty = Arc::default();
             (0..PARTS).map(|_| ArcSwap::new(Arc::clone(&empty))).collect()
@@ -63,37 +81,61 @@ impl Groups {
         if groups.contains_key(&group.id) {
             return Err(GroupError::Open);
         }
-        if *count >= GROUPS_MAX {
+        if index.count >= GROUPS_MAX {
             return Err(GroupError::TooMany { max: GROUPS_MAX });
         }
         groups.insert(group.id, Arc::clone(group));
         part.store(Arc::new(groups));
-        *count += 1;
+        index.count += 1;
         Ok(())
     }
 
-    pub(crate) fn close(&self, id: GroupId) {
-        let Some(parts) = self.parts.get() else { return };
-        let mut count = self.count.lock();
-        let part = &parts[part_of(id)];
+    /// False if this group is closed, even if another one has its ID now.
+    fn is_open(&self, group: &Arc<OpenGroup>) -> bool {
+        self.get(group.id).is_some_and(|open| Arc::ptr_eq(&open, group))
+    }
+
+    pub(crate) fn close(&self, group: &Arc<OpenGroup>) {
+        let mut index = self.index.lock();
+        let Some(parts) = self.parts.get().filter(|_| self.is_open(group)) else { return };
+        let part = &parts[part_of(group.id)];
         let mut groups = Part::clone(&part.load());
-        let closed = groups.remove(&id);
+        groups.remove(&group.id);
         groups.shrink_to_fit();
         part.store(Arc::new(groups));
-        *count -= usize::from(closed.is_some());
-        drop(count);
-        // The application's `Raft` is dropped without the lock.
-        drop(closed);
+        index.count -= 1;
+        for (_, home) in group.homes().iter() {
+            index.unlist(group.id, *home);
+        }
+    }
+
+    /// Sets the member that hosts a replica, or removes the replica.
+    pub(crate) fn set_home(&self, group: &Arc<OpenGroup>, replica: MemberId, home: Option<MemberId>) {
+        let mut index = self.index.lock();
+        let former = group.home_of(replica);
+        let mut homes = group.homes.write();
+        homes.retain(|(other, _)| *other != replica);
+        homes.extend(home.map(|home| (replica, home)));
+        if !self.is_open(group) {
+            return;
+        }
+        if let Some(former) = former.filter(|former| homes.iter().all(|(_, home)| home != former)) {
+            index.unlist(group.id, former);
+        }
+        if let Some(home) = home {
+            index.at_member.entry(home).or_default().insert(group.id);
+        }
     }
 
     /// The groups with a replica on this member, each with the replica.
     pub(crate) fn with_replica_at(&self, member: MemberId) -> Vec<(Arc<OpenGroup>, MemberId)> {
-        let replica = |group: &OpenGroup| Some(group.homes().iter().find(|(_, home)| *home == member)?.0);
-        let mut found = Vec::new();
-        for part in self.parts.get().into_iter().flatten() {
-            found.extend(part.load().values().filter_map(|group| Some((Arc::clone(group), replica(group)?))));
-        }
-        found
+        let ids = self.index.lock().at_member.get(&member).cloned().unwrap_or_default();
+        let with_replica = |id| {
+            let group = self.get(id)?;
+            let replica = group.homes().iter().find(|(_, home)| *home == member)?.0;
+            Some((group, replica))
+        };
+        ids.into_iter().filter_map(with_replica).collect()
     }
 }
 
@@ -126,12 +168,5 @@ impl OpenGroup {
             return Err(Implausible::From);
         }
         screen(message, self.replica, from)
-    }
-
-    /// Sets the member that hosts a replica, or removes the replica.
-    pub(crate) fn set_home(&self, replica: MemberId, home: Option<MemberId>) {
-        let mut homes = self.homes.write();
-        homes.retain(|(other, _)| *other != replica);
-        homes.extend(home.map(|home| (replica, home)));
     }
 }

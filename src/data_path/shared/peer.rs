@@ -120,7 +120,7 @@ impl PeerShared {
         let meters = Meters {
             transport: Arc::clone(&transport.metrics),
             peer: match role {
-                Role::Peer | Role::Remote => transport.metrics.of_peer(id),
+                Role::Peer | Role::Remote => transport.metrics.of_member(id),
                 Role::LearnedRemote => transport.metrics.of(id),
             },
             compressed: transport.metrics.compressed(id),

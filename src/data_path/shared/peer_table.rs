@@ -1,10 +1,14 @@
 //! The table of a transport's peers. Changes take a lock. Senders read a published copy, and write to no shared cache line.
 //!
+//! A change copies nothing. A new peer is missing from the copy, and a removal withdraws the copy, so senders then take the lock.
+//! After as many such lookups as there are peers, a sender publishes a new copy. So a lookup pays for at most one entry of it.
+//!
 //! A sender may still find a peer that is being removed or moved. That peer refuses or reports the message, as it does for a sender
 //! that has found it a moment earlier.
 
 use std::borrow::Cow;
-use std::ops::{Deref, DerefMut};
+use std::ops::Deref;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, RwLockReadGuard, RwLockWriteGuard};
 
 use arc_swap::{ArcSwap, Guard};
@@ -23,13 +27,14 @@ pub(crate) type Published = Guard<Arc<Peers>>;
 pub(crate) struct PeerTable {
     locked: RwLock<Peers>,
     published: ArcSwap<Peers>,
+    /// How often a peer was found only under the lock, since the last change.
+    misses: AtomicUsize,
 }
 
-/// The locked table. Dropping this publishes its changes.
+/// The locked table.
 pub(crate) struct PeersMut<'a> {
     peers: RwLockWriteGuard<'a, Peers>,
-    published: &'a ArcSwap<Peers>,
-    is_changed: bool,
+    table: &'a PeerTable,
 }
 
 impl PeerTable {
@@ -38,7 +43,7 @@ impl PeerTable {
     }
 
     pub(crate) fn write(&self) -> PeersMut<'_> {
-        PeersMut { peers: self.locked.write(), published: &self.published, is_changed: false }
+        PeersMut { peers: self.locked.write(), table: self }
     }
 
     #[inline]
@@ -55,10 +60,15 @@ impl PeerTable {
         published.get(&id).map(Cow::Borrowed).or_else(|| self.find_unpublished(id).map(Cow::Owned))
     }
 
-    /// A core may start a peer, and the application may answer it, before `add_peer` has published it.
     #[cold]
     fn find_unpublished(&self, id: MemberId) -> Option<Arc<PeerShared>> {
-        self.read().get(&id).cloned()
+        let peers = self.read();
+        let peer = peers.get(&id)?;
+        // The lock is held, so no change comes between the copy and its publication.
+        if self.misses.fetch_add(1, Ordering::Relaxed) + 1 == peers.len() {
+            self.published.store(Arc::new(peers.clone()));
+        }
+        Some(Arc::clone(peer))
     }
 }
 
@@ -70,24 +80,29 @@ impl Deref for PeersMut<'_> {
     }
 }
 
-impl DerefMut for PeersMut<'_> {
-    fn deref_mut(&mut self) -> &mut Peers {
-        self.is_changed = true;
-        &mut self.peers
-    }
-}
-
 impl PeersMut<'_> {
-    /// Publishes the changes now. Call this before anything reports them, so that a later send finds them.
-    pub(crate) fn publish(&mut self) {
-        if std::mem::take(&mut self.is_changed) {
-            self.published.store(Arc::new(self.peers.clone()));
-        }
+    /// Adds a peer, or replaces the one with its ID.
+    pub(crate) fn insert(&mut self, peer: Arc<PeerShared>) {
+        let has_replaced = self.peers.insert(peer.id, peer).is_some();
+        self.note_change(has_replaced);
     }
-}
 
-impl Drop for PeersMut<'_> {
-    fn drop(&mut self) {
-        self.publish();
+    /// Takes out one peer, or all.
+    pub(crate) fn take(&mut self, id: Option<MemberId>) -> Vec<Arc<PeerShared>> {
+        let taken = match id {
+            Some(id) => Vec::from_iter(self.peers.remove(&id)),
+            None => Vec::from_iter(std::mem::take(&mut *self.peers).into_values()),
+        };
+        if !taken.is_empty() {
+            self.note_change(true);
+        }
+        taken
+    }
+
+    fn note_change(&self, has_removed: bool) {
+        self.table.misses.store(0, Ordering::Relaxed);
+        if has_removed && !self.table.published().is_empty() {
+            self.table.published.store(Arc::default());
+        }
     }
 }

@@ -31,6 +31,7 @@ use crate::proto::fault::{Injection, InjectionId};
 use crate::proto::handshake::Identity;
 use crate::proto::probe::WallTime;
 use crate::proto::remotes::Remotes;
+use crate::proto::shut_out::ShutOut;
 use crate::proto::stats::Leadership;
 use crate::raftpb::{ClassCounts, MessageClass};
 use crate::requests::Responder;
@@ -53,8 +54,7 @@ pub(crate) struct TransportShared {
     /// A random number, by which other members recognise a restart.
     pub(crate) start: u64,
     pub(crate) peers: PeerTable,
-    /// The members that an engine has shut out, oldest first.
-    pub(crate) removed: Mutex<VecDeque<MemberId>>,
+    pub(crate) removed: Mutex<ShutOut>,
     pub(crate) cores: Box<[Arc<CoreShared>]>,
     /// Keeps the threads of the cores running. `None` after the transport was stopped.
     pub(crate) alive: Mutex<Option<Cores>>,
@@ -140,7 +140,7 @@ impl TransportShared {
     pub(crate) fn is_id_removed(&self, id: MemberId) -> bool {
         self.application
             .raft()
-            .map_or_else(|| self.removed.lock().contains(&id), |raft| raft.is_id_removed(id))
+            .map_or_else(|| self.removed.lock().contains(id), |raft| raft.is_id_removed(id))
     }
 
     pub(crate) fn peers(&self) -> RwLockReadGuard<'_, Peers> {
@@ -218,6 +218,7 @@ impl TransportShared {
             sender.stop_awaiting_link();
         }
         self.guard("stop", || self.report_unsent(peer));
+        self.metrics.note_ended(peer.id);
         let after_end = peer.after_end.lock().take();
         after_end.into_iter().for_each(|after_end| after_end(peer));
     }

@@ -49,7 +49,9 @@ fn explain_alert(alert: AlertDescription, vocabulary: Vocabulary) -> TlsError {
         Alert::UnsupportedCertificate => {
             "it is not made for this use: its extended key usage needs both clientAuth and serverAuth"
         }
-        Alert::AccessDenied => "its name is not among those that the other member allows",
+        Alert::AccessDenied => {
+            "its names are not among those that the other member allows, or do not match this address or ID: its log says which"
+        }
         Alert::CertificateRequired | Alert::NoCertificate => "it requires one and got none",
         // Go sends this alert for most problems.
         Alert::BadCertificate | Alert::CertificateUnknown => {

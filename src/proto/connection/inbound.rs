@@ -42,6 +42,15 @@ impl<S, L> Inbound<S, L> {
         }
     }
 
+    /// The socket of the dial or of the retry that is under way.
+    #[cfg(feature = "io")]
+    pub(crate) const fn dial_socket(&self) -> Option<&S> {
+        match &self.state {
+            State::Dialling(socket) => Some(socket),
+            _ => self.retry_socket(),
+        }
+    }
+
     pub(crate) const fn is_down(&self) -> bool {
         matches!(self.state, State::Down)
     }

@@ -9,6 +9,8 @@
 //! [`Negotiation`](super::link::Negotiation) agrees with the peer beforehand on which of two links survives.
 
 #[cfg(feature = "io")]
+pub(crate) mod breaks;
+#[cfg(feature = "io")]
 pub(crate) mod handshake_time;
 mod inbound;
 mod outage;

@@ -49,6 +49,9 @@ pub enum UnreachableReason {
     /// It is connected, and takes only Raft messages.
     #[error("it runs no engine: start all members in the same way")]
     NoEngine,
+    /// This process lacks a thread, a descriptor or memory, or cannot use the peer's address.
+    #[error("this process cannot dial it: the observer logs what it lacks")]
+    CannotDial,
 }
 
 /// The report to an engine about a failed dial.

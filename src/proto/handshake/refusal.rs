@@ -137,6 +137,12 @@ impl Refusal {
         )
     }
 
+    /// True if the client gets its response however often it asks. It would take a silent close for a member that is down.
+    #[cfg(feature = "io")]
+    pub(crate) const fn is_owed(&self) -> bool {
+        matches!(self, Self::SenderNotFound | Self::RemovedMember | Self::Busy)
+    }
+
     /// True if the connection is closed without a response.
     pub const fn is_silent(&self) -> bool {
         matches!(self, Self::BadHead(error) if error.is_silent())

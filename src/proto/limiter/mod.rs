@@ -8,7 +8,8 @@
 //!                                                           yes: respond, close      no: close
 //! ```
 //!
-//! Successful handshakes are not counted, so a working cluster is never limited.
+//! Successful handshakes are not counted, so a working cluster is never limited. A member that is only unknown or removed always gets
+//! its response, and so does a request that finds the server busy.
 
 mod bucket;
 mod handshakes;

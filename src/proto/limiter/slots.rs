@@ -1,6 +1,9 @@
 //! Limits how many connections, requests or snapshots there are at the same time.
 
-use std::collections::VecDeque;
+use std::collections::{HashMap, VecDeque};
+use std::hash::Hash;
+
+use crate::rules::Rule;
 
 /// Why a snapshot may not begin now.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
@@ -22,7 +25,7 @@ pub(crate) struct Slots<K, H = ()> {
     taken: VecDeque<(K, H)>,
 }
 
-impl<K: Eq, H: Eq> Slots<K, H> {
+impl<K: Eq + Hash, H: Eq> Slots<K, H> {
     pub(crate) const fn new(total_max: usize, key_max: usize) -> Self {
         Self { total_max, key_max, taken: VecDeque::new() }
     }
@@ -39,19 +42,27 @@ impl<K: Eq, H: Eq> Slots<K, H> {
         Ok(())
     }
 
-    /// Takes a slot unconditionally. Returns the evicted holder: the oldest holder of this key if the key has
-    /// too many, otherwise the oldest of all. So a flood of idle connections evicts itself first, and a
-    /// member that sends its request immediately completes the handshake before it can be evicted.
+    /// Takes a slot unconditionally. If none is free, evicts and returns the oldest holder: of the key with the most slots if
+    /// that has too many, and otherwise of all. So a flood of idle connections evicts itself first, and a member that sends its
+    /// request immediately completes the handshake before it can be evicted.
+    ///
+    /// There are at least `total_min` slots.
     #[must_use = "this connection must be closed"]
-    pub(crate) fn displace(&mut self, key: K, holder: H) -> Option<H> {
-        let loser = if self.of_key(&key) >= self.key_max {
-            self.taken.iter().position(|(other, _)| *other == key)
-        } else {
-            (self.taken.len() >= self.total_max).then_some(0)
-        };
-        let displaced = loser.and_then(|at| self.taken.remove(at));
+    pub(crate) fn displace(&mut self, key: K, holder: H, total_min: usize) -> Option<H> {
+        let is_full = self.taken.len() >= self.total_max.max(total_min)
+            || !Rule::FreeSlotsAreUsed.holds() && self.of_key(&key) >= self.key_max;
+        let displaced = if is_full { self.taken.remove(self.loser()) } else { None };
         self.taken.push_back((key, holder));
         displaced.map(|(_, holder)| holder)
+    }
+
+    fn loser(&self) -> usize {
+        let mut counts = HashMap::<&K, usize>::new();
+        for (key, _) in &self.taken {
+            *counts.entry(key).or_default() += 1;
+        }
+        let most = counts.values().copied().max().filter(|most| *most >= self.key_max);
+        self.taken.iter().position(|(key, _)| Some(counts[key]) == most).unwrap_or(0)
     }
 
     /// Frees a slot, if the holder still has it.
@@ -94,26 +105,38 @@ mod tests {
     }
 
     #[test]
-    fn a_key_over_its_limit_loses_its_oldest() {
+    fn a_key_over_its_limit_loses_its_oldest_when_no_slot_is_free() {
         let mut slots = Slots::new(256, 32);
-        assert_eq!(slots.displace(9, 1000), None);
-        for i in 0..32 {
-            assert_eq!(slots.displace(1, i), None);
+        assert_eq!(slots.displace(9, 1000, 0), None);
+        for i in 0..255 {
+            assert_eq!(slots.displace(1, i, 0), None);
         }
-        assert_eq!(slots.displace(1, 32), Some(0));
+        assert_eq!(slots.displace(1, 255, 0), Some(0));
         slots.leave(&1, &5);
         slots.leave(&1, &5);
-        assert_eq!(slots.displace(1, 33), None);
-        assert_eq!(slots.displace(1, 34), Some(1));
+        assert_eq!(slots.displace(1, 256, 0), None);
+        assert_eq!(slots.displace(1, 257, 0), Some(1));
+        assert_eq!(slots.displace(1, 258, 257), None, "more peers bring more slots");
+    }
+
+    #[test]
+    fn a_flood_does_not_make_a_crowd_of_members_evict_itself() {
+        let mut slots = Slots::new(256, 32);
+        for i in 0..256 {
+            assert_eq!(slots.displace("flood", i, 0), None);
+        }
+        for i in 0..128 {
+            assert_eq!(slots.displace("members", 1000 + i, 0), Some(i));
+        }
     }
 
     #[test]
     fn without_a_free_slot_the_oldest_loses_its_own() {
         let mut slots = Slots::new(256, 32);
         for i in 0..256 {
-            assert_eq!(slots.displace(i, i), None);
+            assert_eq!(slots.displace(i, i, 0), None);
         }
-        assert_eq!(slots.displace(500, 500), Some(0));
+        assert_eq!(slots.displace(500, 500, 0), Some(0));
         assert_eq!(slots.taken.len(), 256);
         for i in (1..256).chain([500]) {
             slots.leave(&i, &i);

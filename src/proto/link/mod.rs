@@ -117,6 +117,11 @@ impl Negotiation {
         self.is_up() && self.links == number
     }
 
+    #[cfg(feature = "io")]
+    pub(crate) const fn is_dialling(&self) -> bool {
+        self.is_dialling
+    }
+
     pub(crate) const fn is_up(&self) -> bool {
         self.current.is_some()
     }

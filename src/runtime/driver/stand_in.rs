@@ -15,6 +15,7 @@ use std::io;
 use std::net::{Shutdown, SocketAddr};
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use super::Socket;
 use crate::buf::Chain;
@@ -45,6 +46,10 @@ pub trait SimulatedSocket: Send + Sync + Debug {
 pub struct SimulatedKernel {
     /// Begins a connect. The socket becomes writable when that has completed.
     pub connect: fn(SocketAddr) -> io::Result<Arc<dyn SimulatedSocket>>,
+    /// Returns the addresses of a name.
+    pub look_up: fn(&str) -> io::Result<Vec<SocketAddr>>,
+    /// Returns the time that a lookup takes.
+    pub lookup_time: fn() -> Duration,
     /// Returns the next random number of the run.
     pub random: fn() -> u64,
 }

@@ -109,7 +109,6 @@ fn config(id: u64, followers: u64) -> Config {
     config.stream_round_trips = false;
     // All followers dial at once, and all from one address.
     config.handshakes_max = config.handshakes_max.max(4 * followers as usize);
-    config.handshakes_per_address_max = config.handshakes_max;
     config
 }
 

@@ -8,9 +8,9 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use crate::common::dead_endpoint::DeadEndpoint;
-use crate::common::own_process::is_alone;
 use crate::common::{Application, CLUSTER, Member, app};
 use raftring::{Config, Event, Placement, StopHandle, Transport};
+use raftring_testkit::own_process::is_alone;
 use raftring_testkit::wait_until;
 use setup::{
     IN_TIME, alone, any, at_once, check, long_timeouts, member_with_long_timeouts, pair, pair_with_process,

@@ -1,5 +1,6 @@
 //! Short runs on a perfect network, whose results are exact. Member 0 sends to member 1.
 
+mod addresses;
 mod admission;
 #[cfg(feature = "zstd")]
 mod compression;
@@ -80,12 +81,20 @@ noticed_by! {
     StalledLinkHasTrial => contract::links_that_die_in_silence_are_replaced_within_a_second,
     LinkOutlastsFailedTrial => contract::a_link_survives_an_outage,
     ClaimWaitsForProbe => processes::a_clone_neither_disturbs_the_member_nor_reaches_raft,
-    RefusalLengthensWait => processes::two_clones_that_start_together_disturb_nothing,
+    LookupIsNoSilence => processes::a_slow_lookup_lets_no_clone_in,
+    OpenProbeGetsMoreTime => processes::a_slow_answer_lets_no_clone_in,
+    AnswerShowsDistance => processes::a_distant_member_is_kept_before_its_first_echo,
+    FirstProbeIsAwaited => processes::the_restarts_of_a_peer_let_no_near_clone_of_a_distant_member_in,
     PostsPassGate => processes::a_clone_neither_disturbs_the_member_nor_reaches_raft,
     OutdatedClaimIsRepeated => processes::the_late_post_of_a_former_process_displaces_nothing,
     TwinStaysRefused => processes::a_refused_clone_takes_over_only_when_the_peers_get_its_url,
     UndialledTwinsAreRanked => processes::the_peers_keep_the_same_of_two_processes_that_they_cannot_dial,
     RestartIsBarrier => processes::restarts_separate_the_messages_that_wait_for_a_blocked_engine,
+    FailedAddressGoesLast => addresses::a_member_is_found_behind_an_address_at_which_a_process_hangs,
+    BackOffIsForAddress => addresses::a_member_is_found_behind_an_address_of_another_cluster,
+    NewUrlEndsDial => addresses::a_new_url_does_not_wait_for_the_dial_of_the_old_one,
+    FreeSlotsAreUsed => addresses::members_behind_one_address_get_their_links_at_the_first_attempt,
+    OwedResponsesAreSent => addresses::each_unknown_member_behind_one_address_is_told_so,
 }
 
 #[test]

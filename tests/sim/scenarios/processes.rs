@@ -18,9 +18,81 @@ pub(super) fn a_clone_neither_disturbs_the_member_nor_reaches_raft() {
     assert!(cluster.process(ELSEWHERE).take_seen().contains(&Seen::Refused));
 }
 
-/// One probe takes less time than a claim waits, and two in a row take more.
+/// Starts a clone beside the member, and asserts that the peers keep the member.
+fn assert_clone_is_refused(cluster: &mut Cluster) {
+    cluster.start(ELSEWHERE);
+    cluster.run(4_000);
+    for seen in cluster.take_seen() {
+        assert_eq!(senders(&seen), [1]);
+        assert!(seen.contains(&Seen::Twins) && !seen.contains(&Seen::Closed));
+    }
+}
+
 #[test]
-pub(super) fn two_clones_that_start_together_disturb_nothing() {
+pub(super) fn a_slow_lookup_lets_no_clone_in() {
+    let mut cluster = Cluster::connected(Mode::Engines);
+    network(|network| network.lookup_time = ms(60));
+    cluster.name_all(&[HOME]);
+    assert_clone_is_refused(&mut cluster);
+}
+
+#[test]
+pub(super) fn a_slow_answer_lets_no_clone_in() {
+    let mut cluster = Cluster::connected(Mode::Engines);
+    network(|network| network.distances[HOME] = ms(100));
+    assert_clone_is_refused(&mut cluster);
+}
+
+#[test]
+pub(super) fn a_distant_member_is_kept_before_its_first_echo() {
+    let mut cluster = Cluster::new(Mode::Engines);
+    network(|network| {
+        network.plan.has_slow_connects = true;
+        network.distances[HOME] = ms(40);
+    });
+    cluster.start(HOME);
+    cluster.run(600);
+    assert_clone_is_refused(&mut cluster);
+}
+
+#[test]
+pub(super) fn the_restarts_of_a_peer_let_no_near_clone_of_a_distant_member_in() {
+    let mut cluster = Cluster::connected(Mode::Engines);
+    cluster.name_all(&[HOME]);
+    assert_clone_is_refused(&mut cluster);
+    for restart in 0..50 {
+        network(|network| {
+            network.plan.has_slow_connects = restart % 2 == 0;
+            network.distances[HOME] = ms(1 + 3 * restart);
+            network.lookup_time = ms([0, 60, 2_000][restart as usize % 3]);
+        });
+        cluster.restart_peer(0, 10 + 20 * restart);
+        cluster.run(4_000);
+        assert_eq!(cluster.senders(), [[1], [1]], "restart {restart}");
+    }
+}
+
+#[test]
+fn a_restart_elsewhere_after_a_power_cut_waits_for_no_lookup() {
+    let mut cluster = Cluster::new(Mode::Engines);
+    cluster.name_all(&[HOME]);
+    cluster.start(HOME);
+    cluster.run(4_000);
+    cluster.kill(HOME, true);
+    network(|network| {
+        network.is_silent[HOME] = true;
+        network.lookup_time = ms(1_500);
+    });
+    cluster.start(ELSEWHERE);
+    cluster.run(40);
+    for seen in cluster.take_seen() {
+        assert!(seen.contains(&Seen::Restarted));
+    }
+}
+
+/// The probe of the second clone waits for that of the first.
+#[test]
+fn two_clones_that_start_together_disturb_nothing() {
     let mut cluster = Cluster::connected(Mode::RaftStreams);
     network(|network| network.plan.latency = ms(9));
     cluster.start(ELSEWHERE);

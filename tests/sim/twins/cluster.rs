@@ -7,7 +7,7 @@ use raftring::internals::simulation::{Member, ThreadInputs, advance, now};
 use raftring::raftpb::{Message, MessageType};
 use raftring::{
     Config, DialError, DialRefusal, Event, Input, MemberId, Origin, Peers, Raft, SnapshotStatus, Transport,
-    Via,
+    UnreachableReason, Via,
 };
 
 use crate::chance::{count, ms, note};
@@ -45,6 +45,7 @@ pub(crate) enum Seen {
     Twins,
     /// This process was refused.
     Refused,
+    Unreachable(UnreachableReason),
     Panicked,
 }
 
@@ -103,10 +104,14 @@ fn url(host: usize) -> [String; 1] {
 }
 
 impl Process {
-    fn start(id: u64, number: u64, mode: Mode) -> Self {
+    pub(crate) fn start(id: u64, number: u64, mode: Mode) -> Self {
+        Self::start_in(7, id, number, mode)
+    }
+
+    pub(crate) fn start_in(cluster: u64, id: u64, number: u64, mode: Mode) -> Self {
         let log = Arc::<Log>::default();
         let observer = Arc::clone(&log);
-        let mut config = Config::new(id, 7);
+        let mut config = Config::new(id, cluster);
         config.allow_plaintext = true;
         config.probe_interval = None;
         config.links = mode != Mode::RaftStreams;
@@ -121,7 +126,11 @@ impl Process {
         Self { number, member, engine, log, is_woken: true, is_frozen: false, appetite: usize::MAX }
     }
 
-    fn add_peer(&self, id: u64, host: usize) {
+    pub(crate) const fn transport(&self) -> &Transport {
+        &self.member.transport
+    }
+
+    pub(crate) fn add_peer(&self, id: u64, host: usize) {
         self.member.transport.add_peer(id, url(host)).expect("it is valid");
     }
 
@@ -158,6 +167,7 @@ impl Process {
                     self.log.push(Seen::Message(u64::from_le_bytes(body[..].try_into().expect("a number"))));
                 }
                 Input::Restarted { .. } => self.log.push(Seen::Restarted),
+                Input::Unreachable { reason, .. } => self.log.push(Seen::Unreachable(reason)),
                 _ => {}
             }
         }
@@ -182,8 +192,11 @@ impl Drop for Process {
 pub(crate) struct Cluster {
     mode: Mode,
     hosts: [Option<Process>; HOSTS],
+    /// Further processes with their hosts, which send nothing.
+    pub(crate) others: Vec<(usize, Process)>,
     /// The host of the URL that the peers have for the member.
     pub(crate) named: usize,
+    url: String,
     starts: u64,
     elapsed_ms: u64,
 }
@@ -191,7 +204,16 @@ pub(crate) struct Cluster {
 impl Cluster {
     /// Only the peers run.
     pub(crate) fn new(mode: Mode) -> Self {
-        let mut cluster = Self { mode, hosts: Default::default(), named: HOME, starts: 0, elapsed_ms: 0 };
+        let [url] = url(HOME);
+        let mut cluster = Self {
+            mode,
+            hosts: Default::default(),
+            others: Vec::new(),
+            named: HOME,
+            url,
+            starts: 0,
+            elapsed_ms: 0,
+        };
         network(|network| network.refuses[HOME..].fill(true));
         for (host, id) in PEERS.into_iter().enumerate() {
             cluster.hosts[host].insert(Process::start(id, 0, mode)).add_peer(MEMBER, HOME);
@@ -250,9 +272,30 @@ impl Cluster {
     pub(crate) fn name(&mut self, host: usize) {
         note("new URLs", host);
         self.named = host;
+        self.give_url(&url(host)[0]);
+    }
+
+    /// Gives the peers a URL with a name that resolves to these hosts.
+    pub(crate) fn name_all(&mut self, hosts: &[usize]) {
+        note("names", hosts);
+        network(|network| network.named = hosts.to_vec());
+        self.give_url("http://member.test:2380");
+    }
+
+    fn give_url(&mut self, url: &str) {
+        url.clone_into(&mut self.url);
         for peer in self.hosts[..HOME].iter().flatten() {
-            peer.member.transport.update_peer(MEMBER, url(host)).expect("it is valid");
+            peer.member.transport.update_peer(MEMBER, [url]).expect("it is valid");
         }
+    }
+
+    /// Kills a peer, and starts it again after this time.
+    pub(crate) fn restart_peer(&mut self, host: usize, down_ms: u64) {
+        self.kill(host, false);
+        self.run(down_ms);
+        network(|network| network.refuses[host] = false);
+        let peer = self.hosts[host].insert(Process::start(PEERS[host], 0, self.mode));
+        peer.member.transport.add_peer(MEMBER, [&self.url]).expect("it is valid");
     }
 
     pub(crate) fn run(&mut self, time_ms: u64) {
@@ -260,8 +303,12 @@ impl Cluster {
         while advance(ms(1), 0) < until {
             self.elapsed_ms += 1;
             while network(|network| network.next_event_at()).is_some_and(|at| at <= now()) {
-                let woken = network(Network::handle_event).and_then(|host| self.hosts[host].as_mut());
-                woken.into_iter().for_each(|process| process.is_woken = true);
+                let Some(host) = network(Network::handle_event) else { continue };
+                let others = self.others.iter_mut().filter(|(at, _)| *at == host).map(|(_, other)| other);
+                others.chain(&mut self.hosts[host]).for_each(|process| process.is_woken = true);
+            }
+            for (host, other) in &mut self.others {
+                other.step(*host);
             }
             for (host, process) in self.hosts.iter_mut().enumerate() {
                 let Some(process) = process.as_mut().filter(|process| !process.is_frozen) else { continue };

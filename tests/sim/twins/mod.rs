@@ -8,7 +8,7 @@ use crate::wire::{Fault, HOSTS, network};
 
 /// What must have happened in the seeds of the long test.
 pub(crate) const COVERED: &str = "runs with clones, runs with restarts, runs with undialled twins, runs with everything, kills, \
-    vanished hosts, new URLs, freezes, slow engines, posts of the member, reports of twins, inputs of restarts";
+    vanished hosts, new URLs, names, freezes, slow engines, posts of the member, reports of twins, inputs of restarts";
 
 const STEPS: usize = 10;
 
@@ -71,6 +71,10 @@ fn recover(cluster: &mut Cluster, mode: Mode, may_return: bool) -> ([Vec<Seen>; 
 fn clones_disturb_nothing(mode: Mode) {
     note("runs with clones", mode);
     let mut cluster = Cluster::connected(mode);
+    if chance(0.5) {
+        network(|network| network.lookup_time = ms(one_of(&[0, 60, 1_500])));
+        cluster.name_all(&[HOME]);
+    }
     for _ in 0..STEPS {
         restart(&mut cluster, other_host());
         cluster.run(pause());

@@ -14,12 +14,12 @@ use std::time::Duration;
 
 use raftring::{Cores, CoresConfig};
 
-use crate::common::own_process::is_alone;
 use crate::plan::{EngineKind, MemberSetup, Setup, Timeouts};
 use crate::run::Run;
 use crate::world::Stalled;
 use crate::{oracle, selected_number};
 use leaks::Baseline;
+use raftring_testkit::own_process::is_alone;
 
 const MEMBERS: u64 = 5;
 

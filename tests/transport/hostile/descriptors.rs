@@ -9,7 +9,8 @@ use raftring::{Config, Cores, CoresConfig, Event, Listen, Transport};
 use raftring_testkit::{PATIENCE, wait_until};
 
 use crate::common::client::{connect, exchange, read_to_end};
-use crate::common::{Application, CLUSTER, Member, descriptors, own_process};
+use crate::common::{Application, CLUSTER, Member, descriptors};
+use raftring_testkit::own_process;
 
 /// Set in the child.
 const CHILD: &str = "RAFTRING_TEST_FEW_DESCRIPTORS";
@@ -146,7 +147,7 @@ fn child_process_without_free_descriptors() {
 }
 
 /// The advice in every error about missing descriptors.
-const ADVICE: &str = "raise the limit (ulimit -n";
+const ADVICE: &str = "raise the limit of open files (ulimit -n";
 
 fn dial_failed(event: &Event) -> bool {
     matches!(event, Event::DialFailed { error, .. } if error.to_string().contains(ADVICE))

@@ -139,12 +139,12 @@ fn an_idle_connection_is_closed_after_ten_seconds() {
 #[test]
 #[ignore = "long"]
 fn the_oldest_idle_connection_of_an_address_is_closed_at_the_limit() {
-    let attacked = Attacked::start();
+    let attacked = Attacked::start_with(|config| config.handshakes_max = 41);
     let address = Ipv4Addr::new(127, 2, 0, 1);
-    let mut idle: Vec<_> = (0..32).map(|_| connect_from(address, attacked.address())).collect();
     let other = connect(attacked.address());
+    let mut idle: Vec<_> = (0..40).map(|_| connect_from(address, attacked.address())).collect();
     thread::sleep(Duration::from_millis(300));
-    assert!(idle.iter().all(is_open), "32 connections of one address may wait");
+    assert!(idle.iter().all(is_open), "one address may use all free slots");
     idle.push(connect_from(address, attacked.address()));
     // Had it waited for its timeout, the others would have reached theirs.
     read_to_end(&mut idle[0]);

@@ -13,7 +13,7 @@ use raftring_testkit::{Need, PATIENCE, skip};
 
 use super::config;
 use crate::common::client::read_head;
-use crate::common::own_process;
+use raftring_testkit::own_process;
 
 const HOSTS: &str = "127.0.0.2 seeds.test\n127.0.0.3 seeds.test\n";
 

@@ -7,7 +7,7 @@ use std::process::Command;
 use raftring::{SinkError, SnapshotFolder, SnapshotSink};
 use raftring_testkit::{Need, skip};
 
-use crate::common::own_process::is_alone;
+use raftring_testkit::own_process::is_alone;
 
 /// A tmpfs that is unmounted at the end of the test.
 struct Disk(PathBuf);

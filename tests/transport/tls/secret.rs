@@ -141,6 +141,21 @@ fn members_connect_in_each_step_of_a_rotation_and_the_retired_secret_does_not() 
 }
 
 #[test]
+fn a_member_that_does_not_listen_reloads_its_secret() {
+    let file = secret_file("dialling", OLD);
+    let mut tls = Tls::from_secret_file(&file);
+    tls.watch_interval = Some(std::time::Duration::from_millis(50));
+    let mut config = Config::new(2, 0x1000);
+    config.tls = Some(tls);
+    let (peers, _inputs) = Inputs::<()>::start(config).expect("it starts");
+    let member = Engine::start(1, Some(Tls::from_secret(NEW)));
+    member.peers.add_peer(2, ["127.0.0.1:1"]).expect("valid");
+    peers.add_peer(1, [member.address()]).expect("valid");
+    fs::write(&file, format!("{NEW}\n")).expect("a file");
+    assert_eq!(peers.transport().until_active(1).wait(PATIENCE), Ok(()));
+}
+
+#[test]
 fn no_url_bypasses_the_secret() {
     let member = Engine::start(1, Some(Tls::from_secret(OLD)));
     let transport = member.peers.transport();

@@ -10,7 +10,7 @@ use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
 use std::path::{self, Path, PathBuf};
-use std::process::{Child, ChildStdin, Command, Stdio};
+use std::process::{Child, ChildStdin, Stdio};
 use std::str::FromStr;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::sync::{Mutex, PoisonError};
@@ -85,7 +85,7 @@ impl Cluster {
     pub(super) fn start(&mut self, member: usize, arguments: &str) -> Result<()> {
         let dir = self.dir(member);
         fs::create_dir_all(&dir)?;
-        let mut command = Command::new(&self.program);
+        let mut command = raftring_perf::children::command(&self.program);
         command.args(arguments.split(' ')).current_dir(&dir).stdin(Stdio::piped()).stdout(Stdio::piped());
         if !self.settings.shows_logs {
             command.stderr(File::create(dir.join(LOG))?);

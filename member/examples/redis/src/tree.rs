@@ -33,6 +33,7 @@ use lsm_tree::config::PinningPolicy;
 use lsm_tree::{
     AbstractTree, AnyTree, Cache, Config, DescriptorTable, Guard, SeqNo, SequenceNumberCounter, Slice,
 };
+use raftring_member::Failure;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{lock, migration};
@@ -88,7 +89,11 @@ pub(crate) const fn row_bytes(key_length: usize, value_length: usize) -> u64 {
 /// An error of the disk concerns all replicas, and must not become an answer. So the member exits, and the others go on.
 fn or_exit<T>(result: lsm_tree::Result<T>) -> T {
     result.unwrap_or_else(|error| {
-        eprintln!("raftring-redis: the database fails ({error}): make room on its disk, or rejoin with an empty directory");
+        let failure = match error {
+            lsm_tree::Error::Io(error) => Failure::from(error),
+            error => Failure::Damaged(error.to_string()),
+        };
+        eprintln!("raftring-redis: the database fails: {failure}");
         migration::remove_partial_trees();
         process::exit(1)
     })

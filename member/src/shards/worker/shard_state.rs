@@ -18,6 +18,7 @@ use super::traffic::{Resumed, ShardEvent};
 use crate::group::calls::waits::Wait;
 use crate::group::ports::Input;
 use crate::group::time::Now;
+use crate::io_cure::shortage_of;
 use crate::rules::Rule;
 use crate::shards::calls::relay::ShardCall;
 use crate::shards::calls::relay_server::Incoming;
@@ -180,6 +181,10 @@ impl<S: Sharded> ShardState<S> {
         let (cause, damage) = match failure {
             _ if matches!(self.phase, Phase::Closed) => return Ok(()),
             Failure::Panicked(text) => (format!("its state machine has panicked: {text}"), None),
+            // A replica that has lacked a resource is not damaged, and the next one would lack it too.
+            Failure::Open(ref error) | Failure::Restore(ref error) if shortage_of(error).is_some() => {
+                return Err(failure);
+            }
             Failure::Restore(_) => (failure.reason(), None),
             Failure::Open(_) | Failure::Damaged(_) | Failure::StateAhead(_) | Failure::DifferentAndBehind
                 if Rule::ReplicaFailsAlone.holds() =>

@@ -337,9 +337,20 @@ impl<S: Sharded> Appliers<S> {
         }
     }
 
+    /// Starts the threads without which no replica could be opened.
+    pub(super) fn start_threads(&self) -> Result<(), Failure> {
+        self.state_pool.start()?;
+        self.bulk_work.start()
+    }
+
     pub(super) fn tick(&self) {
-        self.state_pool.tick();
-        self.bulk_work.tick();
+        for refusal in [self.state_pool.tick(), self.bulk_work.tick()].into_iter().flatten() {
+            slog::warn!(
+                self.router.config().logger,
+                "state machines or snapshots wait for a thread: {}",
+                refusal
+            );
+        }
     }
 
     /// Cancels the snapshots, waits for the rest of the work, and drops the state machines.

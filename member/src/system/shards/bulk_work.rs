@@ -6,6 +6,7 @@ use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;
 
 use super::pool::{Pool, PoolSize, Task};
+use crate::Failure;
 use crate::error::{catching, lock};
 use crate::shards::worker::admission::{Admission, JobId, JobKind};
 use crate::system::directory::ByteMeter;
@@ -44,9 +45,14 @@ impl BulkWork {
         self.change(|jobs| jobs.admission.push(kind, job));
     }
 
-    pub(super) fn tick(self: &Arc<Self>) {
+    pub(super) fn start(&self) -> Result<(), Failure> {
+        self.threads.start()
+    }
+
+    /// Returns the same as [`Pool::tick`].
+    pub(super) fn tick(self: &Arc<Self>) -> Option<Failure> {
         self.change(|Jobs { admission, has_moved }| admission.tick(|id| has_moved[&id].swap(false, Relaxed)));
-        self.threads.tick();
+        self.threads.tick()
     }
 
     /// Returns when all jobs have run, and their threads have exited.

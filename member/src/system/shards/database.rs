@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex};
 
 use crate::disk::Dir as _;
 use crate::error::lock;
+use crate::os_error::with_context;
 use crate::shards::storage::replica_keys::ReplicaKeys;
 use crate::system::directory::Directory;
 use crate::{Failure, ReplicaKey, Sharded, SharedDatabase};
@@ -37,9 +38,8 @@ impl<S: Sharded> Database<S> {
         let dir = data.create_child(DATABASE)?;
         data.sync()?;
         let application = open(dir.path()).map_err(|error| {
-            let cure = "if it is damaged, let the member rejoin with an empty directory";
-            let text = format!("the database in {}: {error}; {cure}", dir.path().display());
-            Failure::Open(Arc::new(io::Error::new(error.kind(), text)))
+            let context = format!("the database in {}", dir.path().display());
+            Failure::Open(Arc::new(with_context(error, context)))
         })?;
         Ok(Self { application: Box::new(application), data: data.clone(), swept: Mutex::default() })
     }
@@ -88,7 +88,7 @@ impl<S: Sharded> Database<S> {
             slog::warn!(
                 logger,
                 "the database has rows under {} keys of no known replica, which are kept: put back the files of the replicas that \
-                 have failed; to free the space, let this member rejoin with an empty directory",
+                 have failed",
                 foreign
             );
         }

@@ -86,6 +86,7 @@ impl<S: Sharded> MainThread<S> {
         threads: &mut Vec<JoinHandle<()>>,
     ) -> Result<Sender<LogTask>, Failure> {
         let transport = self.root.transport();
+        self.appliers.start_threads()?;
         let (tasks, queue) = channel();
         let router = Arc::clone(&self.runtime.router);
         let thread = LogThread {

@@ -5,6 +5,7 @@ use std::mem;
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::Duration;
 
+use crate::Failure;
 use crate::error::{catching, lock};
 use crate::system::host::spawn;
 
@@ -41,6 +42,10 @@ struct PoolState {
     /// The ticks since a task last began, or since the queue was last empty.
     stuck_ticks: usize,
     is_closed: bool,
+    /// The system has refused the last thread.
+    is_refused: bool,
+    /// The first of consecutive refusals, until a tick returns it.
+    refusal: Option<Failure>,
 }
 
 impl PoolState {
@@ -61,6 +66,14 @@ impl Pool {
         })
     }
 
+    /// Starts the first thread, which stays. Without it no task would ever run at a limit of threads.
+    pub(super) fn start(self: &Arc<Self>) -> Result<(), Failure> {
+        let mut state = lock(&self.state);
+        let more = usize::from(state.threads == 0);
+        self.grow(&mut state, more);
+        state.refusal.take().map_or(Ok(()), Err)
+    }
+
     pub(super) fn run(self: &Arc<Self>, tasks: impl IntoIterator<Item = Task>) {
         let mut state = lock(&self.state);
         state.queue.extend(tasks);
@@ -75,13 +88,15 @@ impl Pool {
         }
     }
 
-    pub(super) fn tick(self: &Arc<Self>) {
+    /// Returns why the pool has stopped growing, once.
+    pub(super) fn tick(self: &Arc<Self>) -> Option<Failure> {
         let mut state = lock(&self.state);
         state.stuck_ticks = if state.queue.is_empty() { 0 } else { state.stuck_ticks + 1 };
         if state.stuck_ticks > PATIENCE_TICKS {
             let more = state.threads.max(1).min(state.queue.len()).min(self.size.most - state.threads);
             self.grow(&mut state, more);
         }
+        state.refusal.take()
     }
 
     /// True if no task waits, and no thread is left.
@@ -110,8 +125,10 @@ impl Pool {
     fn grow(self: &Arc<Self>, state: &mut PoolState, more: usize) {
         for _ in 0..more {
             let pool = Arc::clone(self);
-            if spawn(self.name, move || pool.work()).is_ok() {
-                state.threads += 1;
+            let refusal = spawn(self.name, move || pool.work()).err();
+            state.threads += usize::from(refusal.is_none());
+            if !mem::replace(&mut state.is_refused, refusal.is_some()) && refusal.is_some() {
+                state.refusal = refusal;
             }
         }
         assert!(state.threads <= self.size.most, "the pool has {} threads", state.threads);

@@ -5,6 +5,7 @@ mod directories;
 mod kept;
 mod keys;
 mod leadership;
+mod limits;
 mod machines;
 mod membership;
 mod orders;

@@ -227,5 +227,6 @@ fn a_database_that_cannot_be_opened_fails_the_start_before_the_member_joins() {
     let open = |_: &Path| Err::<Database, _>(io::Error::other("no magic number"));
     let started = Shards::start_shared(site.dir(0), config(&site, 0), Layout::spread(SHARDS, 3), open).wait();
     let Err(Failure::Open(error)) = started else { panic!("{started:?}") };
-    assert!(error.to_string().contains("/0/database: no magic number; "), "{error}");
+    let text = Failure::Open(error).to_string();
+    assert!(text.contains("/0/database: no magic number; keep the directory"), "{text}");
 }
