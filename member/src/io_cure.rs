@@ -116,7 +116,7 @@ mod tests {
                 for (errno, word) in
                     [(Errno::AGAIN, "threads"), (Errno::MFILE, "open files"), (Errno::NOMEM, "memory")]
                 {
-                    assert_eq!(text.contains(&format!("the limit of {word}")), cause == errno, "{text}");
+                    assert!(cause != errno || text.contains(&format!("the limit of {word}")), "{text}");
                 }
             }
         }

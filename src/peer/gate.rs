@@ -149,7 +149,7 @@ impl Gate {
             self.is_outdated.set(false);
             let answer = peer.transport.core.guarded(Box::pin(self.ask_urls())).await.flatten();
             let is_valid = |(start, answered)| self.admit_answer(start, &answered);
-            if answer.map_or(!self.is_outdated.get(), is_valid) {
+            if answer.map_or_else(|| !self.is_outdated.get(), is_valid) {
                 peer.shared.processes.lock().handle_probe_end(asked_at);
             } else {
                 self.needs_probe.set(true);

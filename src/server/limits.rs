@@ -9,6 +9,7 @@ use crate::config::Config;
 use crate::net::deadlines::DeadlineId;
 use crate::proto::handshake::Refusal;
 use crate::proto::limiter::{Bucket, HandshakeLimiter, Sender, Slots};
+use crate::rules::Rule;
 
 /// The limits for idle connections that wait for another request. A member keeps one or two for probes and four for posts,
 /// and up to 128 members may share an address. Beyond the limit the connection that was idle longest is closed, and its
@@ -82,8 +83,29 @@ impl Drop for Permit {
 }
 
 impl Served<'_> {
-    /// Takes a slot for the connection. If there is none, the oldest connection is closed.
-    pub(super) fn take_place(&self, slots: &RefCell<Slots<Sender, DeadlineId>>) {
+    /// Takes a slot for a handshake. One address may use all free slots, because many members may share it.
+    pub(super) fn begin_handshake(&self) {
+        let waiting = &self.endpoint.limits.waiting;
+        if !Rule::FreeSlotsAreUsed.holds() {
+            self.make_room(waiting);
+        }
+        self.take_place(waiting);
+    }
+
+    /// Takes a slot for a connection that waits for another request.
+    pub(super) fn keep_idle(&self) {
+        self.make_room(&self.endpoint.limits.kept);
+        self.take_place(&self.endpoint.limits.kept);
+    }
+
+    /// Closes the oldest connection of this client's address, if that has reached its limit.
+    fn make_room(&self, slots: &RefCell<Slots<Sender, DeadlineId>>) {
+        let oldest = slots.borrow_mut().make_room_for(&Sender::at(self.conn.remote.ip()));
+        oldest.into_iter().for_each(|oldest| self.endpoint.deadlines.end(oldest));
+    }
+
+    /// If no slot is free, another connection is closed.
+    fn take_place(&self, slots: &RefCell<Slots<Sender, DeadlineId>>) {
         let for_peers = CONNECTIONS_PER_PEER * self.endpoint.shared.peers().len();
         let sender = Sender::at(self.conn.remote.ip());
         let oldest = slots.borrow_mut().displace(sender, self.deadline.id(), for_peers);

@@ -235,7 +235,10 @@ fn clients_of_a_unix_socket_count_as_one_address() {
 #[test]
 fn errors_about_a_link_local_address_name_its_zone() {
     let cores = cores();
-    let refused = try_to_start(&cores, at("[fe80::1]:0")).expect_err("it has no zone");
+    let mut config = Config::new(1, common::CLUSTER);
+    config.listen = at("[fe80::1]:0");
+    config.allow_plaintext = true;
+    let refused = Transport::start(config, &cores, common::Application::new()).expect_err("it has no zone");
     assert!(refused.to_string().contains("zone"), "{refused}");
     let address = LOOPBACK.parse().expect("an address");
     let member = Member::start(1, &cores, address, |config| config.allow_plaintext = true);

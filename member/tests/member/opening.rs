@@ -77,7 +77,7 @@ fn an_error_or_a_panic_of_the_function_fails_only_that_start() {
     let twice = |text: &str| [Err(text.to_owned()), Err(text.to_owned())];
     assert_eq!(
         open(|_| Err(io::Error::other("no key"))),
-        twice("the state machine cannot be opened: no key")
+        twice("the state machine cannot be opened: no key; keep the directory, and correct that cause")
     );
     assert_eq!(open(|_| panic!("no key")), twice("the member has panicked: no key"));
     assert_eq!(open(|_| Ok(Words::default())), [Ok(()), Ok(())]);

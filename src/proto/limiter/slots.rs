@@ -3,8 +3,6 @@
 use std::collections::{HashMap, VecDeque};
 use std::hash::Hash;
 
-use crate::rules::Rule;
-
 /// Why a snapshot may not begin now.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum NoSlot {
@@ -49,11 +47,18 @@ impl<K: Eq + Hash, H: Eq> Slots<K, H> {
     /// There are at least `total_min` slots.
     #[must_use = "this connection must be closed"]
     pub(crate) fn displace(&mut self, key: K, holder: H, total_min: usize) -> Option<H> {
-        let is_full = self.taken.len() >= self.total_max.max(total_min)
-            || !Rule::FreeSlotsAreUsed.holds() && self.of_key(&key) >= self.key_max;
+        let is_full = self.taken.len() >= self.total_max.max(total_min);
         let displaced = if is_full { self.taken.remove(self.loser()) } else { None };
         self.taken.push_back((key, holder));
         displaced.map(|(_, holder)| holder)
+    }
+
+    /// Evicts and returns the oldest holder of this key if the key has all of its slots.
+    #[must_use = "this connection must be closed"]
+    pub(crate) fn make_room_for(&mut self, key: &K) -> Option<H> {
+        let oldest = self.taken.iter().position(|(other, _)| other == key);
+        let loser = oldest.filter(|_| self.of_key(key) >= self.key_max)?;
+        self.taken.remove(loser).map(|(_, holder)| holder)
     }
 
     fn loser(&self) -> usize {

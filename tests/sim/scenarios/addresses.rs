@@ -12,6 +12,7 @@ const CLOSED: usize = HOME + 2;
 /// The member runs and cannot dial its peers. Its name also has an outdated address that accepts connections, and a closed one.
 fn with_outdated_address() -> Cluster {
     let mut cluster = Cluster::new(Mode::Engines);
+    cluster.run(10);
     cluster.start(HOME);
     network(|network| {
         network.refuses[..HOME].fill(true);

@@ -91,7 +91,8 @@ fn a_restart_elsewhere_is_connected_at_once_and_a_reconnect_is_no_restart() {
     network(|network| (0..network.connections.len()).for_each(|it| network.inject(it, Fault::Reset)));
     run(2_000, [&mut one, &mut two]);
     assert_eq!([count!(one, Input::Connected { .. }), count!(one, Input::Restarted { .. })], [2, 0]);
-    // The former process is silent, so its links are still up.
+    // The former process has lost its power, so its links are still up.
+    network(|network| network.is_silent[1] = true);
     run(50, [&mut one, &mut Process::start(2, 2, 7).with_peer(1, 0)]);
     let first = one.taken.iter().find(|input| !matches!(input, Input::Loss { .. }));
     assert!(matches!(first, Some(Input::Restarted { peer: MemberId(2) })), "{:?}", one.taken);

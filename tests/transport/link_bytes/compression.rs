@@ -159,11 +159,12 @@ fn a_peer_can_expand_a_snapshot() {
         config.compression = Compression::All;
     });
     let transport = member.transport();
-    transport
-        .add_peer(2, [format!("http://{}", peer.local_addr().expect("an address"))])
-        .expect("a valid peer");
+    // The listener answers no probe, for which the first link would wait.
+    transport.add_peer(2, ["http://127.0.0.1:1"]).expect("a valid peer");
     let _link = dial(transport, LINKS[1].1, HELLO_OF_RAFT);
     assert_eq!(transport.until_linked(2, StreamKind::Msgapp).wait(PATIENCE), Ok(()));
+    let url = format!("http://{}", peer.local_addr().expect("an address"));
+    transport.update_peer(2, [url]).expect("a valid URL");
     let _sent =
         transport.send_snapshot(snapshot(), Bits { bytes: database().into(), ..Bits::new(database().len()) });
 
