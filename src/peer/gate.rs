@@ -14,7 +14,9 @@ use crate::net::conn::SocketHandle;
 use crate::net::connect::{DialTime, Stop, resolve};
 use crate::proto::fault::Side;
 use crate::proto::handshake::start::write_start_probe;
-use crate::proto::link::processes::{Address, Answered, Claim, Connectivity, ProbeStep, Processes, Verdict};
+use crate::proto::link::processes::{
+    Address, Answered, Claim, Connectivity, FIRST_PROBE_TIME_MAX, ProbeStep, Processes, Verdict,
+};
 use crate::proto::peer_url::PeerUrl;
 use crate::runtime::clock;
 
@@ -207,7 +209,7 @@ impl Gate {
         }
         self.enter(ProbeStep::Preparing);
         let stop = Stop { waits: &peer.waits, is_stopping: &|| self.is_probe_over(), keep: &|_| () };
-        resolve(&network, &stop, url, peer.transport.shared.config.dial_timeout).await.ok().map(drop)
+        resolve(&network, &stop, url, FIRST_PROBE_TIME_MAX).await.ok().map(drop)
     }
 
     async fn ask(&self, url: &PeerUrl) -> Option<(u64, Answered)> {

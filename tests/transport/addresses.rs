@@ -249,6 +249,16 @@ fn errors_about_a_link_local_address_name_its_zone() {
 }
 
 #[test]
+fn a_member_that_dials_its_own_address_is_told_that_it_is_another_member() {
+    let cores = cores();
+    let member = start(1, &cores, at(LOOPBACK));
+    member.transport().add_peer(2, [member.url()]).expect("a valid peer");
+    let is_told = |event: &Event| event.to_string().contains("another member than 2 answers there");
+    wait_until("the dial fails", || member.application.saw(is_told));
+    stop(&member);
+}
+
+#[test]
 fn a_peer_with_a_dead_first_url_is_reached_at_the_next() {
     let cores = cores();
     let (one, two) = (start(1, &cores, at(LOOPBACK)), start(2, &cores, at(LOOPBACK)));

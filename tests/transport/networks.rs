@@ -17,7 +17,7 @@ use raftring::{
     MemberId, RoundTripper, SnapshotError, SnapshotStatus, TlsError, Via, blocking_ask, get,
 };
 use raftring_testkit::own_process;
-use raftring_testkit::{Need, PATIENCE, is_isolated, run_isolated, skip, wait_until};
+use raftring_testkit::{Need, PATIENCE, is_isolated, replace_file, run_isolated, skip, wait_until};
 use rustix::process::{PidfdFlags, PidfdGetfdFlags, getpid, pidfd_getfd, pidfd_open};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use socket2::{SockRef, Type};
@@ -96,16 +96,6 @@ fn name_silent_addresses() {
     let addresses = ("two.test", 0).to_socket_addrs().expect("it is in the file");
     let addresses: Vec<_> = addresses.map(|address| address.ip().to_string()).collect();
     assert_eq!(addresses, [SILENT[0], ALIVE]);
-}
-
-/// Replaces a file of the system inside the test's namespaces. Later writes to the result change it.
-fn replace_file(path: &str, text: &str) -> File {
-    let own = std::env::temp_dir().join(format!("raftring-file-{}", std::process::id()));
-    let mut file = File::options().create_new(true).append(true).open(&own).expect("a file");
-    file.write_all(text.as_bytes()).expect("room");
-    run_isolated(&format!("mount --bind {} {path}", own.display()));
-    std::fs::remove_file(&own).expect("it is ours");
-    file
 }
 
 /// Undoes what a run over TLS has set.
@@ -201,6 +191,30 @@ fn a_name_keeps_its_addresses_while_lookups_fail_or_hang() {
     let _silent = UdpSocket::bind("127.0.0.1:53").expect("the namespace is ours");
     reach_two_at("127.0.0.2:2380");
     assert!(one.transport().stop().wait(PATIENCE));
+}
+
+#[test]
+#[ignore = "long"]
+fn names_with_a_silent_server_are_reported_and_delay_no_other() {
+    if !is_isolated() {
+        return;
+    }
+    replace_file("/etc/hosts", "127.0.0.1 one.test\n");
+    // A lookup at a silent server outlasts `PATIENCE`.
+    replace_file("/etc/resolv.conf", "nameserver 127.0.0.1\noptions timeout:30 attempts:5\n");
+    let _silent = UdpSocket::bind("127.0.0.1:53").expect("the namespace is ours");
+    let cores = Cores::start(&CoresConfig::unpinned(1)).expect("cores start");
+    let [one, two] =
+        [1, 2].map(|id| Member::start(id, &cores, ([127, 0, 0, id as u8], 2380).into(), trust_network));
+    for id in 10..40 {
+        two.transport().add_peer(id, [format!("http://silent{id}.test:2380")]).expect("a valid peer");
+    }
+    wait_until("the silence is reported", || {
+        two.application.saw(|event| event.to_string().contains("name server"))
+    });
+    one.transport().add_peer(2, ["http://127.0.0.1:1"]).expect("a valid peer");
+    two.transport().add_peer(1, ["http://one.test:2380"]).expect("a valid peer");
+    assert_eq!(two.transport().until_active(1).wait(PATIENCE), Ok(()));
 }
 
 /// Number of IPv6 packets sent other than ICMP, which are all connection attempts.

@@ -1,12 +1,12 @@
 //! Members behind mapped ports, host names and load balancers.
 
 use std::assert_matches;
-use std::net::{Ipv6Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::net::{Ipv6Addr, Shutdown, SocketAddr, TcpListener, TcpStream, ToSocketAddrs};
 use std::sync::mpsc::channel;
 use std::{io, thread};
 
 use raftring_member::{Config, Failure, Member};
-use raftring_testkit::{Need, PATIENCE, eventually, free_port, skip};
+use raftring_testkit::{Need, PATIENCE, eventually, free_port, is_isolated, replace_file, skip};
 
 use crate::cluster::{Site, Words, together, words};
 
@@ -90,4 +90,23 @@ fn a_member_with_the_url_of_one_that_runs_waits_and_says_so() {
     eventually(|| {
         starting.watch().progress().to_string().contains(&format!("another member runs at {}", site.url(1)))
     });
+}
+
+#[test]
+fn a_member_gets_its_snapshot_although_its_name_also_leads_to_another_cluster() {
+    if !is_isolated() {
+        return;
+    }
+    replace_file("/etc/hosts", "127.0.0.2 joiner.test\n127.0.0.3 joiner.test\n");
+    replace_file("/etc/host.conf", "multi on\n");
+    let found = Vec::from_iter("joiner.test:2380".to_socket_addrs().expect("it is in the file"));
+    let site = Site::new(1);
+    let outdated = format!("http://{}", found[0]);
+    let _stranger = site.try_open(2, Config::new("other", &outdated, [&outdated])).expect("a member");
+    let first = site.open(0);
+    first.write("word").wait().expect("a write");
+    let mut config = Config::new("words", "http://joiner.test:2380", [site.url(0)]);
+    config.timeout = PATIENCE;
+    config.listen = Some(found[1]);
+    assert_eq!(words(&site.try_open(1, config).expect("it joins")), ["word"]);
 }

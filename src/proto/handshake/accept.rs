@@ -127,10 +127,13 @@ fn accept_stream(
     if members.is_id_removed(peer) {
         return Err(Refusal::RemovedMember);
     }
-    if !members.is_known_peer(peer) {
+    let is_for_other = head.headers.raft_to != Some(own.member.to_string().as_str());
+    // A member that has dialled its own address would otherwise wait to be added there.
+    let is_own_dial = peer == own.member && is_for_other;
+    if !members.is_known_peer(peer) && !is_own_dial {
         return Err(Refusal::SenderNotFound);
     }
-    if head.headers.raft_to != Some(own.member.to_string().as_str()) {
+    if is_for_other {
         return Err(Refusal::ToFieldMismatch);
     }
     Ok(Accepted::Stream { kind, peer, echoes: own.echoes && head.echoes })

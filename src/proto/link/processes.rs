@@ -42,7 +42,7 @@ const CONTEST_WAIT: Duration = Duration::from_secs(1);
 const PROBE_WAIT_MAX: Duration = Duration::from_millis(1_500);
 
 /// Claims must be repeated for at most this long while the first probe runs, because a name server may need this cluster.
-const FIRST_PROBE_TIME_MAX: Duration = Duration::from_secs(10);
+pub(crate) const FIRST_PROBE_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// For this long after a refusal, a new process is probably the twin again, so its claim waits longer.
 const CONTEST_TIME: Duration = Duration::from_secs(600);

@@ -29,7 +29,7 @@ pub use ctl::{Ctl, TOKEN};
 pub use limits::{Start, start_under_each_limit_of_descriptors, start_under_each_limit_of_threads};
 pub use log::Log;
 pub use modes::{assert_private, mode, set_mode};
-pub use namespace::{is_isolated, run_isolated};
+pub use namespace::{is_isolated, replace_file, run_isolated};
 pub use process::{Process, built, example, todays_ctl};
 pub use skip::{Need, skip};
 pub use wait::{PATIENCE, eventually, wait_for, wait_until, wait_within};

@@ -1,6 +1,8 @@
 //! Tests that change addresses or files of the system, in their own namespaces.
 
-use std::process::{Command, Stdio};
+use std::fs::File;
+use std::io::Write;
+use std::process::{self, Command, Stdio};
 use std::{env, fs, thread};
 
 use crate::skip::{Need, skip};
@@ -42,4 +44,14 @@ pub fn run_isolated(command: &str) {
     let mut words = command.split(' ');
     let status = Command::new(words.next().expect("a program")).args(words).status();
     assert!(status.expect("it is installed").success(), "{command}");
+}
+
+/// Replaces a file of the system inside the test's namespaces. Later writes to the result change it.
+pub fn replace_file(path: &str, text: &str) -> File {
+    let own = env::temp_dir().join(format!("raftring-file-{}", process::id()));
+    let mut file = File::options().create_new(true).append(true).open(&own).expect("a file");
+    file.write_all(text.as_bytes()).expect("room");
+    run_isolated(&format!("mount --bind {} {path}", own.display()));
+    fs::remove_file(&own).expect("it is ours");
+    file
 }
