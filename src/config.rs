@@ -109,7 +109,7 @@ pub enum Placement {
 }
 
 /// To which peers this member compresses what it sends on the bulk link, and its snapshots. Both need the feature `zstd`.
-/// [the manual](crate::manual::wide_area) says when that pays.
+/// [the manual](crate::manual::runtime#wide-area-links) says when that pays.
 #[derive(Clone, Default)]
 #[non_exhaustive]
 pub enum Compression {
@@ -210,7 +210,7 @@ pub struct Config {
     /// the memory held for an unreachable follower.
     pub lane_bytes_max: usize,
     /// Sends a message by `POST /raft` while its stream is down, as etcd does. Default: on. Turn it off to keep the
-    /// [order](crate::manual::etcd_messages#delivery-contract) of each message type; such messages are then dropped. MsgSnap and messages to remotes are
+    /// [order](crate::manual::etcd#delivery-contract) of each message type; such messages are then dropped. MsgSnap and messages to remotes are
     /// always posted.
     pub post_fallback: bool,
     /// Messages queued for `POST /raft` per peer or remote, in addition to four in flight. Default: 64. Their

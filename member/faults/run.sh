@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Tests raftring-member with real processes under faults. See README.md beside this file.
+# Tests raftring-member with real processes under faults. See "Fault tests" in docs/internals/testing.md.
 #
 #   run.sh ci                    what CI runs
 #   run.sh all                   the same with three more seeds

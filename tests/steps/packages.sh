@@ -51,7 +51,7 @@ check_packages() {
 readme_program() {
     awk -v text="$1" '
         /^```/ { if (block ~ /fn main/ && index(block, text)) printf "%s", block; block = ""; next }
-        { block = block $0 "\n" }' README.md docs/transport/on-a-thread.md member/docs/guide.md
+        { block = block $0 "\n" }' README.md member/docs/guide.md
 }
 
 # new_user <directory> <source of raftring and the member>: a crate outside the checkout, with the README's programs.
@@ -64,7 +64,7 @@ new_user() {
     esac
     mkdir -p "$1/src/bin"
     readme_program TokioInputs >"$1/src/bin/readme_ping.rs"
-    readme_program postcard:: >"$1/src/bin/on_a_thread.rs"
+    cp examples/own_messages.rs "$1/src/bin/on_a_thread.rs"
     readme_program Member::open >"$1/src/bin/readme_member.rs"
     cp Cargo.lock "$1/"
     cat >"$1/Cargo.toml" <<MANIFEST

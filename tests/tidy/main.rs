@@ -176,15 +176,11 @@ fn code_in_documents_is_that_of_an_example() {
         "member/examples/redis/src/store.rs",
     ]);
     assert_tidy(&documents::excerpts(of("member/docs/shards.md"), &sharded));
-    for (page, example) in [
-        ("README.md", "examples/ping.rs"),
-        ("docs/transport/crate.md", "examples/ping.rs"),
-        ("docs/transport/on-a-thread.md", "examples/own_messages.rs"),
-        ("docs/transport/on-tokio.md", "examples/own_messages_on_tokio.rs"),
-        ("docs/transport/replicated-map.md", "examples/three_nodes.rs"),
-    ] {
-        assert_tidy(&documents::excerpts(of(page), of(example)));
+    for page in ["README.md", "docs/transport/crate.md"] {
+        assert_tidy(&documents::excerpts(of(page), of("examples/ping.rs")));
     }
+    let engines = either(&["examples/ping.rs", "examples/own_messages_on_tokio.rs"]);
+    assert_tidy(&documents::excerpts(of("docs/transport/guide.md"), &engines));
     let openraft = either(&[
         "openraft/v09/examples/own_storage.rs",
         "openraft/examples/changeover/main.rs",

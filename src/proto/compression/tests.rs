@@ -43,7 +43,7 @@ fn a_write_shrinks_by_what_earlier_writes_have_said_in_the_stated_memory() {
     assert!(of_receiver <= DECOMPRESSOR_BYTES, "{of_receiver}");
     let quarters = (of_sender + of_receiver).div_ceil(1 << 18);
     let claim = format!("takes up to {} MiB at each end", quarters as f64 / 4.0);
-    assert!(include_str!("../../../docs/transport/wide-area.md").contains(&claim), "{claim}");
+    assert!(include_str!("../../../docs/transport/runtime.md").contains(&claim), "{claim}");
 }
 
 #[test]

@@ -68,7 +68,7 @@ fn status_names_the_shards_that_have_failed_or_lack_a_replica_or_a_leader() {
     let gauges = metrics.lines().filter_map(|line| line.strip_prefix("raftring_member_")?.split_once('{'));
     let gauges = BTreeMap::from_iter(gauges.filter(|(name, _)| name.starts_with("shards")));
     assert!(gauges.len() == 5 && gauges["shards"].ends_with(" 12"), "{gauges:?}");
-    gauges.keys().for_each(|name| has(include_str!("../../../docs/metrics.md"), &format!("`{name}`")));
+    gauges.keys().for_each(|name| has(include_str!("../../../docs/reference.md"), &format!("`{name}`")));
 
     let snapshots = site.json(7, "snapshot");
     let missing = [0, 1, 2].map(|at| snapshots["members"][at]["missing"].clone());

@@ -30,7 +30,7 @@ fn local(member: &Running) -> Vec<u16> {
 
 #[track_caller]
 fn await_gauge(member: &Running, name: &str, level: usize) {
-    has(include_str!("../../../docs/metrics.md"), &format!("`{name}`"));
+    has(include_str!("../../../docs/reference.md"), &format!("`{name}`"));
     let is_it = |line: &str| {
         line.starts_with(&format!("raftring_member_{name}{{")) && line.ends_with(&format!(" {level}"))
     };

@@ -1,4 +1,4 @@
-//! The routes for operators on the peer port, which `raftring-ctl` uses. `member/ctl/README.md` describes them.
+//! The routes for operators on the peer port, which `raftring-ctl` uses. `member/docs/ctl.md` describes them.
 //!
 //! The routes are served on an I/O thread, so they must not block: `operations` starts a thread for each call of the member.
 
