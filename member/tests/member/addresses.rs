@@ -100,13 +100,13 @@ fn a_member_gets_its_snapshot_although_its_name_also_leads_to_another_cluster() 
     replace_file("/etc/hosts", "127.0.0.2 joiner.test\n127.0.0.3 joiner.test\n");
     replace_file("/etc/host.conf", "multi on\n");
     let found = Vec::from_iter("joiner.test:2380".to_socket_addrs().expect("it is in the file"));
-    let site = Site::new(1);
+    let site = Site::new(2);
     let outdated = format!("http://{}", found[0]);
-    let _stranger = site.try_open(2, Config::new("other", &outdated, [&outdated])).expect("a member");
-    let first = site.open(0);
+    let _stranger = site.try_open(3, Config::new("other", &outdated, [&outdated])).expect("a member");
+    let [first, _second] = together(|at| site.open(at));
     first.write("word").wait().expect("a write");
-    let mut config = Config::new("words", "http://joiner.test:2380", [site.url(0)]);
+    let mut config = Config::new("words", "http://joiner.test:2380", site.urls(0..2));
     config.timeout = PATIENCE;
     config.listen = Some(found[1]);
-    assert_eq!(words(&site.try_open(1, config).expect("it joins")), ["word"]);
+    assert_eq!(words(&site.try_open(2, config).expect("it joins")), ["word"]);
 }
