@@ -6,7 +6,7 @@
 //! ```
 //!
 //! Each CPU has a thread for its members, and a context of libzmq, whose I/O thread shares that CPU.
-//! README.md has the tuning.
+//! `perf/README.md` has the tuning.
 
 mod follower;
 mod leader;

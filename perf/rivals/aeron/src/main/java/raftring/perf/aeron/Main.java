@@ -3,7 +3,7 @@ package raftring.perf.aeron;
 import java.io.IOException;
 import java.util.List;
 
-/** The command {@code load} of raftring-perf over Aeron. README.md has the design and the tuning. */
+/** The command {@code load} of raftring-perf over Aeron. perf/README.md has the design and the tuning. */
 final class Main {
     private Main() {}
 
