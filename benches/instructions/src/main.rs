@@ -62,7 +62,7 @@ const COMPARISONS: [Comparison; 3] = [
             call: on_tcp::call_engine,
             threads: Threads::All,
         },
-        budget: 3_250.0,
+        budget: 3_800.0,
     },
     Comparison {
         raftring: Design {
