@@ -66,7 +66,7 @@ step_models() {
 }
 
 # The models have passed in this commit, so CI runs them only if their code differs from it.
-models_passed_in=40cc2c61
+models_passed_in=9fc30c26
 
 step_changed_models() {
     [ "$all" = 1 ] || git diff --quiet "$models_passed_in" -- src/sync src/buf src/primitives.rs src/models.rs || step_models
