@@ -38,7 +38,7 @@ const COMPARISONS: [Comparison; 3] = [
         raftring: Design {
             name: "task",
             serve: on_raftring::serve_in_task,
-            call: on_raftring::call_engine,
+            call: on_raftring::call_task,
             threads: Threads::Main,
         },
         plain: Design {
@@ -53,7 +53,7 @@ const COMPARISONS: [Comparison; 3] = [
         raftring: Design {
             name: "thread",
             serve: on_raftring::serve_in_thread,
-            call: on_raftring::call_engine,
+            call: on_raftring::call_thread,
             threads: Threads::Main,
         },
         plain: Design {

@@ -66,10 +66,20 @@ pub(crate) fn serve_in_thread(client_port: u16) -> Result<()> {
     }
 }
 
-pub(crate) fn call_engine(design: &str) -> Result<Server> {
+pub(crate) fn call_task(design: &str) -> Result<Server> {
+    call_engine(design, Duration::ZERO)
+}
+
+/// A busy thread polls, which would count the time between two messages.
+pub(crate) fn call_thread(design: &str) -> Result<Server> {
+    call_engine(design, Duration::from_millis(1))
+}
+
+fn call_engine(design: &str, pause: Duration) -> Result<Server> {
     let (peers, mut inputs) = Inputs::<()>::start(config(CLIENT))?;
     let server = connect(peers.transport(), design)?;
     server.exchange_all(|_| {
+        thread::sleep(pause);
         peers.try_send(SERVER, Priority::Bulk, PAYLOAD)?;
         loop {
             if let Input::Message { bytes, .. } =
