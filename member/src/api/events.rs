@@ -10,6 +10,7 @@ use raftring::{
 use crate::config::no_observer_set;
 use crate::error::lock;
 use crate::stderr::NOTICE;
+use crate::system::host::no_thread;
 use crate::{Config, Failure, MEMBERS_MAX};
 
 impl Config {
@@ -28,7 +29,7 @@ impl Config {
                 }
                 Level::Info | Level::Debug => slog::info!(logger, "{}", line),
             };
-            let observer = LogObserver::spawn(Level::Info, log).map_err(crate::system::host::no_thread)?;
+            let observer = LogObserver::spawn(Level::Info, log).map_err(no_thread)?;
             self.observer = Arc::new(observer);
         }
         Ok(self)

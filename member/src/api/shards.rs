@@ -116,7 +116,8 @@ impl<S: Sharded> Shards<S> {
     /// If a setting, the directory or the URL cannot be used, and [`Failure::NotJoined`] if joining the cluster makes no
     /// progress. [`Failure::Layout`] if `layout` is invalid, or if the directory or a listed member has another layout or no
     /// shards. A replica whose state cannot be opened [fails alone](crate::Problem::FailedReplica). The start fails, with
-    /// [`Failure::Open`] for an error of `new`, only if no replica of this member can be opened.
+    /// [`Failure::Open`] for an error of `new`, only if no replica of this member can be opened, or if one lacks threads,
+    /// descriptors or memory.
     pub fn open(
         dir: impl AsRef<Path>,
         config: Config,

@@ -69,10 +69,20 @@ pub(crate) struct ReplicaFailure {
     pub(super) replica: ReplicaId,
     /// The failure without advice, in one line.
     pub(crate) cause: String,
-    /// The failure, if its cause lies in the replica's own files.
-    pub(super) damage: Option<Failure>,
+    pub(super) kind: FailureKind,
     /// True for the new replica of a move. The planner gives that up, and must not try the same member again.
     pub(super) is_arrival: bool,
+}
+
+/// Where the cause of a replica's failure lies.
+#[derive(Clone)]
+pub(super) enum FailureKind {
+    /// In the code of the state machine.
+    Program,
+    /// In the replica's own files.
+    Damage(Failure),
+    /// In a lack of threads, descriptors or memory.
+    Shortage(Failure),
 }
 
 /// The life of a replica at this member. After its deletion the shard may get another replica here.
@@ -224,10 +234,10 @@ impl ReplicaRegistry {
         info.view = Some(view);
     }
 
-    pub(super) fn mark_failed(&self, shard: u16, cause: String, damage: Option<Failure>, is_arrival: bool) {
+    pub(super) fn mark_failed(&self, shard: u16, cause: String, kind: FailureKind, is_arrival: bool) {
         let mut info = self.enter(shard, Phase::Failed);
         let replica = info.id.expect("only a replica fails");
-        info.failure = Some(ReplicaFailure { replica, cause, damage, is_arrival });
+        info.failure = Some(ReplicaFailure { replica, cause, kind, is_arrival });
     }
 
     /// The replica keeps its id, so that no other replica of the shard is created before this one is deleted.

@@ -10,7 +10,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::registry::ReplicaRegistry;
+use super::registry::{FailureKind, ReplicaRegistry};
 use super::router::Router;
 use crate::disk::Dir;
 use crate::error::catching;
@@ -124,6 +124,7 @@ impl StartWait {
         let table = router.table();
         let root = root_view();
         let (count, progress) = awaited(config, own, router.registry(), &table, &root.membership);
+        check_no_shortage(router.registry())?;
         if count == 0 && self.replicas_started_at.is_none() {
             check_any_has_opened(router.registry())?;
         }
@@ -164,14 +165,28 @@ impl StartWait {
     }
 }
 
+/// Fails if a replica has lacked a resource, which the next one would lack too.
+fn check_no_shortage(registry: &ReplicaRegistry) -> Result<(), Failure> {
+    for shard in 0..registry.count() {
+        if let Some(failure) = registry.replica(shard).failure()
+            && let FailureKind::Shortage(shortage) = &failure.kind
+        {
+            return Err(shortage.clone());
+        }
+    }
+    Ok(())
+}
+
 /// Fails if this member has replicas, and none of them could be opened. The cause is then probably common to all, such as a wrong
 /// setting of the application.
 fn check_any_has_opened(registry: &ReplicaRegistry) -> Result<(), Failure> {
     let mut first = None;
     for shard in 0..registry.count() {
         let info = registry.replica(shard);
-        match info.failure().and_then(|failure| failure.damage.clone()) {
-            Some(damage) if info.view().is_none() => first = first.or(Some((shard, damage))),
+        match info.failure().map(|failure| failure.kind.clone()) {
+            Some(FailureKind::Damage(damage)) if info.view().is_none() => {
+                first = first.or(Some((shard, damage)))
+            }
             _ if info.id().is_some() => return Ok(()),
             _ => {}
         }

@@ -10,7 +10,7 @@ use crate::Config;
 use crate::group::status::view::View;
 use crate::group::time::Now;
 use crate::limits::ELECTION_TICKS;
-use crate::shards::registry::{ReplicaInfo, ReplicaRegistry};
+use crate::shards::registry::{FailureKind, ReplicaInfo, ReplicaRegistry};
 use crate::shards::storage::part::Part;
 use crate::shards::table::{Row, Table};
 use crate::wire::ids::MemberId;
@@ -113,7 +113,7 @@ fn add_findings(report: &mut MemberReport, shard: u16, info: &ReplicaInfo) {
             shard,
             replica: failure.replica.0,
             cause: if is_named { failure.cause.clone() } else { String::new() },
-            is_damaged: failure.damage.is_some(),
+            is_damaged: matches!(failure.kind, FailureKind::Damage(_)),
             is_arrival: failure.is_arrival,
         });
     }

@@ -23,6 +23,7 @@ use crate::rules::Rule;
 use crate::shards::calls::relay::ShardCall;
 use crate::shards::calls::relay_server::Incoming;
 use crate::shards::calls::routing::CallRouting;
+use crate::shards::registry::FailureKind;
 use crate::shards::storage::logs::LogReport;
 use crate::shards::table::{Row, Table};
 use crate::wire::ids::MemberId;
@@ -175,21 +176,22 @@ impl<S: Sharded> ShardState<S> {
         Ok(())
     }
 
-    /// Stops this replica after a bug in its state machine, or damage to its files. Returns any other failure, such as one of the
+    /// Stops this replica after a failure of its state machine, or damage to its files. Returns any other failure, such as one of the
     /// disk, which stops the member.
     pub(super) fn fail(&mut self, failure: Failure, context: &WorkerContext<S>) -> Result<(), Failure> {
-        let (cause, damage) = match failure {
+        let (cause, kind) = match failure {
             _ if matches!(self.phase, Phase::Closed) => return Ok(()),
-            Failure::Panicked(text) => (format!("its state machine has panicked: {text}"), None),
-            // A replica that has lacked a resource is not damaged, and the next one would lack it too.
-            Failure::Open(ref error) | Failure::Restore(ref error) if shortage_of(error).is_some() => {
-                return Err(failure);
+            Failure::Panicked(text) => {
+                (format!("its state machine has panicked: {text}"), FailureKind::Program)
             }
-            Failure::Restore(_) => (failure.reason(), None),
+            Failure::Open(ref error) | Failure::Restore(ref error) if shortage_of(error).is_some() => {
+                (failure.reason(), FailureKind::Shortage(failure))
+            }
+            Failure::Restore(_) => (failure.reason(), FailureKind::Program),
             Failure::Open(_) | Failure::Damaged(_) | Failure::StateAhead(_) | Failure::DifferentAndBehind
                 if Rule::ReplicaFailsAlone.holds() =>
             {
-                (failure.reason(), Some(failure))
+                (failure.reason(), FailureKind::Damage(failure))
             }
             failure => return Err(failure),
         };
@@ -198,7 +200,7 @@ impl<S: Sharded> ShardState<S> {
         self.enter(Phase::Failed(cause.clone()), context);
         let is_arrival =
             context.table().row(self.shard).and_then(Row::joining_home) == Some(context.member_id());
-        context.registry().mark_failed(self.shard, cause.clone(), damage, is_arrival);
+        context.registry().mark_failed(self.shard, cause.clone(), kind, is_arrival);
         for input in mem::take(&mut self.mail).tasks {
             input.refuse(Refusal::ShardFailed(cause.clone()));
         }

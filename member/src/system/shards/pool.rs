@@ -125,10 +125,12 @@ impl Pool {
     fn grow(self: &Arc<Self>, state: &mut PoolState, more: usize) {
         for _ in 0..more {
             let pool = Arc::clone(self);
-            let refusal = spawn(self.name, move || pool.work()).err();
-            state.threads += usize::from(refusal.is_none());
-            if !mem::replace(&mut state.is_refused, refusal.is_some()) && refusal.is_some() {
-                state.refusal = refusal;
+            let spawned = spawn(self.name, move || pool.work());
+            let was_refused = mem::replace(&mut state.is_refused, spawned.is_err());
+            match spawned {
+                Ok(_) => state.threads += 1,
+                Err(_) if was_refused => {}
+                Err(refusal) => state.refusal = Some(refusal),
             }
         }
         assert!(state.threads <= self.size.most, "the pool has {} threads", state.threads);
