@@ -50,7 +50,8 @@ pub enum AskError {
 /// Asks the member at this peer URL or `host:port` a question, which its engine gets as [`Input::Question`](crate::Input::Question).
 ///
 /// The caller needs no transport and no IDs, so the answer can tell it those. Any async runtime will do. If the name has several
-/// addresses, repeated questions reach each of them, and one at which TLS fails or another program answers is passed over. Dropping the future cancels the question.
+/// addresses, repeated questions reach each of them, and one at which TLS fails or another program answers is passed over.
+/// Dropping the future cancels the question.
 ///
 /// ```no_run
 /// # async fn join() -> Result<(), raftring::AskError> {
@@ -62,7 +63,8 @@ pub enum AskError {
 /// ```
 ///
 /// # Errors
-/// If there is no answer, by default within 5 s. No engine gets the question twice. It may arrive even after an error, or if the future is dropped.
+/// If there is no answer, by default within 5 s. No engine gets the question twice. It may arrive even after an error,
+/// or if the future is dropped.
 pub async fn ask(seed: &str, question: impl Into<Bytes>, options: &GetOptions) -> Result<Bytes, AskError> {
     let seed = seed.to_owned();
     let question: Bytes = question.into();

@@ -99,6 +99,17 @@ fn a_restart_elsewhere_is_connected_at_once_and_a_reconnect_is_no_restart() {
     assert_eq!([count!(one, Input::Connected { .. }), count!(one, Input::Restarted { .. })], [2, 1]);
 }
 
+/// The kernel of the former process still accepts the probe, which gets more time for that.
+#[test]
+fn the_successor_of_a_frozen_process_waits_half_a_second() {
+    let [mut one, _frozen] = pair([1, 2]);
+    let mut successor = Process::start(2, 2, 7).with_peer(1, 0);
+    run(450, [&mut one, &mut successor]);
+    assert_eq!(count!(one, Input::Restarted { .. }), 0);
+    run(100, [&mut one, &mut successor]);
+    assert_eq!(count!(one, Input::Restarted { .. }), 1);
+}
+
 #[test]
 fn a_removed_member_learns_of_it_and_stays_out_until_it_is_added() {
     let [mut one, mut two] = pair([1, 2]);
