@@ -1,4 +1,7 @@
 //! The queue through which an engine gets all input that it does not read itself.
+//!
+//! The core posts each kind of input through `ReadsLinks` (`data_path/receive/application.rs`), and this queue limits it.
+//! `server/limits.rs` limits questions too.
 
 use std::collections::VecDeque;
 use std::fmt;

@@ -1,4 +1,6 @@
 //! The same random schedule with `broadcast`, and with `send` and a copy for each peer. Both must have the same result.
+//!
+//! The schedules have broken links, full queues and injected faults.
 
 use std::collections::BTreeMap;
 

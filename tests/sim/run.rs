@@ -1,4 +1,7 @@
 //! One random run: load and faults for up to 18 s, and then the recovery.
+//!
+//! The members send every kind of message, from a thread or from their core, over etcd's streams and over links, some of which compress.
+//! Some engines read their links themselves, and block for seconds.
 
 use std::cell::Cell;
 use std::pin::Pin;

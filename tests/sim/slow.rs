@@ -1,4 +1,6 @@
 //! One random run on a path with a round trip of up to 2 s, between cores that may be starved. Every link must come up, and last.
+//!
+//! A starved core gets a turn only every 400 ms. The links have a minute.
 
 use std::time::Duration;
 

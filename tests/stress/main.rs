@@ -7,6 +7,10 @@
 //!
 //! A seed decides the setup and the steps, and the threads decide the rest. So a failure may need several runs of its seed.
 //!
+//! The setup has the kinds of engine, TLS, compression and the driver. The steps are injected faults, resets, pauses, moves, removals and
+//! stops. Further schedules restart and clone a member, or send appends from up to three cores and from plain threads to 36 followers that
+//! change meanwhile.
+//!
 //! The verdict does not depend on the machine's speed. The oracle compares the order of events, and a connection that times out is
 //! a loss like any other. Only `Setup::patience` ends a wait for something that must come. Delays are not checked.
 //!

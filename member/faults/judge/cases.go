@@ -1,4 +1,6 @@
 // Runs with one aimed fault. Their histories are checked like those of seeds.
+//
+// In stale-read, Porcupine must reject a server that deliberately serves stale reads.
 
 package main
 

@@ -1,4 +1,7 @@
 // Measures the pause of writes after the leader is killed.
+//
+// This case is for an idle machine. It kills the leader 100 times (-kills) with 3 and with 5 members, and prints the median
+// and the range of the longest pause of writes at any survivor.
 
 package main
 

@@ -2,6 +2,8 @@
 // ../run.sh builds it, and starts it in the directory that has the server.
 //
 // This file starts a process for each seed and case, and prints the results.
+//
+// Start reading at run.go. The server is in ../src. ../disk.c injects disk faults by LD_PRELOAD, and member.go repeats its modes.
 package main
 
 import (

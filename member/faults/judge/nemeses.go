@@ -1,4 +1,16 @@
 // The faults of random runs.
+//
+// Faults overlap in rounds of 4 to 14 s, and hit one member, a minority, a majority or all. There are these families:
+//
+//   - Crashes: kill -9 and Member::stop.
+//   - Pauses: SIGSTOP, with reads that wait in the sockets.
+//   - Network: partitions in one or both directions, also with a bridge; loss of dials, of large packets or of 30 %; TCP resets.
+//   - Disks: fsyncs that take up to 1.5 s, hang or fail; writes that a kill tears.
+//   - Space: a full volume, or one with room for the log but not for a snapshot, which must stop no member.
+//   - Messages: loss, delay, duplication and reordering by Transport::inject.
+//   - Wipes: a member restarts with an empty data directory.
+//   - Membership: additions; removals, also of the leader and of a dead member.
+//   - Ambushes: a kill or a pause within milliseconds of a vote, an election, a snapshot or a membership change.
 
 package main
 

@@ -2,6 +2,12 @@
 //
 // With -shards a seed runs 1, 2, 5 or 16 shards, without read replicas and transfers. With -spread half of the seeds
 // have zones, about half of the calls are relayed, and further faults cut single pairs of members.
+//
+// A seed fixes the number of members, two to five families of faults, and up to four operations: backups, read replicas,
+// leadership transfers and URL changes. In half of the seeds the state is in a database, which loses some unsynced writes
+// at each kill. Half of the seeds end with an impairment of one member: slow fsyncs, repeated pauses, a full volume, a slow
+// uplink, or with shards a dead link. Spread shards have three replicas on 5 to 7 members, which join, are drained, die or
+// return late in every seed.
 
 package main
 

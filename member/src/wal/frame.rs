@@ -8,6 +8,9 @@
 //! marks the last frame of a segment. Because the checksum covers the place and the salt, neither an old frame in a recycled file
 //! nor user data that looks like a frame passes for a valid frame.
 //!
+//! A frame is written only after the fsync of the one before. So a broken frame that a valid one follows was once durable, and is
+//! damage. Without a successor it is a torn write.
+//!
 //! The record has one more field: a size that this segment and that of the next frame are durably known to have. No crash makes a
 //! file shorter than that, so a segment that was cut short does not pass for one with a torn write.
 

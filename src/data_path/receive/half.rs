@@ -6,6 +6,8 @@
 //!     '---- it is away or awaits a response, or it has met a fault, an error or another kind of frame
 //! ```
 //!
+//! The core reads while faults are injected, when the engine has left data unread for two ticks, and when the engine sends a request.
+//!
 //! Only the core keeps a receive half alive, so a closed connection leaves no descriptor and no buffer with the application.
 
 use std::io;

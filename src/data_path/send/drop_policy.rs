@@ -1,4 +1,7 @@
 //! The drop policy: which messages a full queue drops first, and which it merges. See [the limits](crate::manual::limits).
+//!
+//! `raftpb/class.rs` orders the classes, and `sync/rank.rs` has their shares. In `sync/send_queue.rs`, `for_bulk` inverts the share of
+//! appends, and the queue keeps one candidate for a merge. `event/mod.rs` declares and words each reason for a drop.
 
 use std::collections::VecDeque;
 

@@ -1,4 +1,7 @@
 //! Semantic checks of decoded messages.
+//!
+//! `data_path/send/admission.rs` uses these rules too, and `event/mod.rs` words each reason. Appends that a decoder counts as `screened`
+//! skip them.
 
 use crate::id::MemberId;
 use crate::raftpb::{Message, MessageType};

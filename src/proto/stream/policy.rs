@@ -22,6 +22,9 @@
 //!
 //! The core has two ways to write, between which [`Way::of`] chooses. A backlog that its own tasks feed also gets
 //! [direct writes](CATCH_UP_WRITES_MAX).
+//!
+//! Once a thread has left a write to the core, the core keeps writing while new messages arrive faster than its turns. The sender resumes
+//! after a pause of a few turns.
 
 use std::time::{Duration, Instant};
 

@@ -180,7 +180,7 @@ fn begin_backlog(world: &World) {
     world.on_core(0, || assert_eq!(world.send(0, &[1], APPEND, 100, 16_000), 100));
 }
 
-/// This is a limit, which `runtime.md` states: each write of such a core finds the next message waiting.
+/// This is a limit, which `policy.rs` states: each write of such a core finds the next message waiting.
 #[test]
 fn a_core_that_is_slower_than_its_sender_keeps_the_writes_until_a_pause() {
     let world = connected(Plan { wake_delay: us(100), ..Plan::default() });

@@ -1,4 +1,7 @@
 //! Random schedules in which the processes of one member restart, freeze, move and are cloned, beside two peers.
+//!
+//! Some schedules have slow lookups, outdated addresses, and many members at one address. Both peers must end with the process at the
+//! member's URL. A clone must not disturb the member, and a restart must not count as a clone.
 
 pub(crate) mod cluster;
 

@@ -1,5 +1,6 @@
 //! The soak mode: one long run in which members on shared cores send Raft messages under random faults. Meanwhile no message is
-//! invented, duplicated or reordered. Afterwards all streams recover, and all resources are freed.
+//! invented, duplicated or reordered. Afterwards all streams recover, and all resources are freed. There are five members,
+//! and the faults overlap and include wrong URLs and panics of the application.
 //!
 //! `RAFTRING_SOAK_SECONDS=600 cargo test --release --test stress soak:: -- --ignored --nocapture` runs it for ten minutes.
 //! `RAFTRING_SOAK_SEED` repeats the random choices of another run.

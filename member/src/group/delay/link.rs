@@ -4,6 +4,8 @@
 //!
 //! A ping takes the bulk stream, and so waits behind the appends as a call does. While that is far slower than the others, a second ping takes the urgent
 //! stream. That one waits only for the network, so it tells a bad link from a busy one.
+//!
+//! A restart of either end measures the distance again, so a faulty link then looks distant.
 
 use std::mem;
 use std::time::Duration;

@@ -4,6 +4,8 @@
 //! broken if its wait is far longer than that of a detour over a third voter, and than the delays of its ends.** Silence is the longest
 //! wait. A member that is down or late has no quick detour, so its links are not broken. A link that loses only its bulk
 //! stream needs no detour, because its other end is known to run.
+//!
+//! Time queued behind appends is ignored, and so is a detour whose round trip is longer.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

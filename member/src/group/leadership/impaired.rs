@@ -2,6 +2,13 @@
 //!
 //! So a late member delays only its own calls. And a broken link between two members costs no call: neither of them leads, and
 //! both reach the leaders.
+//!
+//! - The leader first sends its pending entries, unless they have waited for an election timeout. If it cannot even send the transfer, an
+//!   election [replaces it](super::trickle).
+//! - A restarted member has few samples. For its first 32 s, it attracts no leadership from a member with twice its uptime, unless that
+//!   leader is suspect, or its entries have waited for an election timeout.
+//! - During a snapshot transfer, both ends ignore network delay, unless a link is silent. The sender yields only to another delay that lasts
+//!   30 s, or if its entries wait. The receiver's unapplied entries are ignored until 5 s after it has caught up.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -3,6 +3,8 @@
 //! A late leader cannot tell its load from a fault, so it yields. If its successor then becomes as late, the load is to blame, and
 //! the successor stays. The followers write the same entries, so a wait for the disk never comes with the leadership. Nor does a
 //! long pause of the whole process.
+//!
+//! A delay counts as inherited if it reaches half to twice the predecessor's within 10 s. The successor then stays for up to 10 minutes.
 
 use std::time::Duration;
 

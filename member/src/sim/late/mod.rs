@@ -2,6 +2,10 @@
 //!
 //! [`twins`] runs a seed twice under the same load: in one run a member vanishes, and in the other it is [late](scales).
 //! [`rest`] runs a cluster without any fault, over random distances and under a random load.
+//!
+//! The late member is a leader whose network, disk, CPU, state machine or one link is slow. In some runs the other members are then
+//! restarted in turn. After 15 s the slow run may have no more failed calls than its twin, and twice its p99 plus 40 ms.
+//! At rest, a join over a narrow link may cause no report either.
 
 pub(super) mod cases;
 mod load;

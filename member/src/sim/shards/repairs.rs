@@ -2,6 +2,8 @@
 //! that.
 //!
 //! Two faults leave one right copy. So the right state must serve once the operator has followed the [cures](super::cures).
+//!
+//! The faults are at least a second apart, and the operator tries the printed remedies in random order.
 
 use super::World;
 use super::faults::ShardFault;

@@ -1,4 +1,12 @@
-//! One operation at a time, with one mishap. `docs/internals/testing.md` lists both.
+//! One operation at a time, with one mishap.
+//!
+//! Each operation is tested against seven mishaps: a kill at each step, a full disk, a failure of the application, a repeated call, a wrong
+//! target, a second operation at the same time, and a dead voter. Each answer must be true, only a member that the mishap has hit may stop,
+//! and all members must serve afterwards.
+//!
+//! The simulator covers joins, removals, `allow`, leadership transfers, URL changes, stops, backups and the operations with shards. Restores,
+//! recoveries and certificate rotation are tested mainly with real files, in `member/tests/member/`. Some runs begin with protocol 1, and then
+//! upgrade all members at once.
 
 use raftring::raft_rs::Member as _;
 

@@ -6,7 +6,16 @@
 //! ```
 //!
 //! Each CPU has a thread for its members, and a context of libzmq, whose I/O thread shares that CPU.
-//! `perf/README.md` has the tuning.
+//! libzmq shares each proposal among the connections. One CPU can have up to 1,023 followers. The queues have no high-water mark, so
+//! only the window bounds them.
+//!
+//! - Each message passes through an I/O thread at both ends. More CPUs for a member would help ZeroMQ.
+//! - Its threads never poll before they sleep, so each latency includes their wake-ups.
+//! - libzmq writes and reads small messages in batches of at most 8 KiB, so it makes more system calls. Only its draft API can change
+//!   that size, and Debian's build lacks it.
+//!
+//! `build.sh PROGRAM` only builds this program. Run `cargo test --features libzmq` in its directory, whose `.cargo/config.toml` selects
+//! the library.
 
 mod follower;
 mod leader;
