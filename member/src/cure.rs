@@ -216,7 +216,7 @@ impl fmt::Display for Cure {
             Self::FixRestore => "run a release of the program that can read the snapshot",
             Self::CorrectSetting { setting } => &format!("correct `{setting}`"),
             Self::RaiseSetting { setting } => &format!("raise `{setting}`"),
-            Self::AddCertificate { url } => &format!("restart {url} with a certificate"),
+            Self::AddCertificate { url } => &format!("restart {url} with the secret or a certificate"),
             Self::Upgrade { url: Some(url) } => &format!("upgrade {url}"),
             Self::Upgrade { url: None } => "upgrade this member",
             Self::UpgradeMembers => "first upgrade all members to 0.9.0, or stop them all",

@@ -20,11 +20,13 @@ pub(crate) struct Rebuild {
     replica: Option<Placed>,
     /// The replica to copy, if the operator has named one. The same table has the choice and the rebuild.
     source: Option<Choice>,
+    /// The version of the table at this call's last proposal.
+    proposed_at: Option<u64>,
 }
 
 impl Rebuild {
     pub(crate) const fn new(shard: u16, member: MemberId, source: Option<Choice>) -> Self {
-        Self { shard, member, replica: None, source }
+        Self { shard, member, replica: None, source, proposed_at: None }
     }
 
     pub(super) fn step(&mut self, context: &Context<'_>, is_settled: bool) -> Step {
@@ -36,7 +38,9 @@ impl Rebuild {
         self.replica = self.replica.or_else(|| row.listed().find(|it| it.home == self.member).copied());
         let Some(replica) = self.replica else { return Step::Refused(Refusal::NothingToRebuild) };
         if row.rebuilt.contains(&replica.id) {
-            return Step::Done;
+            // Another call may have begun the rebuild, without this call's choice.
+            let has_chosen = self.proposed_at.is_some_and(|version| row.judged_at > version);
+            return if has_chosen { Step::Done } else { self.choose_only(context, is_settled) };
         }
         if !row.listed().any(|it| *it == replica) {
             return Step::Refused(Refusal::NothingToRebuild);
@@ -45,7 +49,7 @@ impl Rebuild {
             return Step::Refused(refusal);
         }
         if self.is_being_copied(row, replica, context) {
-            return self.source.as_mut().map_or(Step::Done, |choice| choice.step(context, is_settled));
+            return self.choose_only(context, is_settled);
         }
         if let Some(refusal) = recovery::blame_failed_replicas(sources, context) {
             return Step::refuse_if(is_settled, refusal);
@@ -67,7 +71,13 @@ impl Rebuild {
             };
         }
         next.begin_rebuild(replica.id);
+        self.proposed_at = Some(table.version);
         Step::propose(table, |table| table.shards[usize::from(self.shard)] = next)
+    }
+
+    /// The step of a call whose replica is being rebuilt already.
+    fn choose_only(&mut self, context: &Context<'_>, is_settled: bool) -> Step {
+        self.source.as_mut().map_or(Step::Done, |choice| choice.step(context, is_settled))
     }
 
     /// True for a new replica that does not vote yet, as when the call is repeated.

@@ -106,6 +106,7 @@ mod tests {
     use crate::group::status::view::View;
     use crate::group::time::Now;
     use crate::rules::SWITCHED_OFF;
+    use crate::shards::control::rebuild::Rebuild;
     use crate::shards::health::cluster_clock::ClusterClock;
     use crate::shards::registry::ReplicaRegistry;
     use crate::shards::table::Table;
@@ -165,6 +166,17 @@ mod tests {
             Choice::new(0, MemberId(1)).step(&Context { reports: &outdated, ..*context }, true)
         });
         assert!(matches!(result, Err(Refusal::Outdated(_))), "{result:?}");
+    }
+
+    #[test]
+    fn a_rebuild_makes_its_choice_although_an_earlier_call_has_retired_the_replica() {
+        let different = different_after(false, true, |context| {
+            let mut table = context.table.clone();
+            table.shards[0].begin_rebuild(ReplicaId(3));
+            let mut rebuild = Rebuild::new(0, MemberId(3), Some(Choice::new(0, MemberId(1))));
+            rebuild.step(&Context { table: &table, ..*context }, true)
+        });
+        assert_eq!(different, Ok(vec![2, 3]));
     }
 
     #[test]
