@@ -10,7 +10,6 @@ macro_rules! pages {
 }
 
 pages! {
-    benchmarks: "benchmarks.md",
     ctl: "ctl.md",
     deployment: "deployment.md",
     guide: "guide.md",

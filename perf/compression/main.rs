@@ -1,4 +1,4 @@
-//! Measures compression on real records: `docs/transport/runtime.md` has the command and its results.
+//! Measures compression on real records: `docs/internals/benchmarks.md` has the command and its results.
 //!
 //! A leader sends each entry to two followers, and counts it as committed at the first ack.
 
