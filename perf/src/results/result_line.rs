@@ -73,7 +73,7 @@ pub struct ResultLine {
     /// The figures that only `load` has.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub proposals: Option<Proposals>,
-    /// The number of latencies behind the percentiles.
+    /// The number of latencies behind the percentiles, including those of messages in flight at the end.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub samples: Option<u64>,
     /// The longest time in which one follower processed nothing.
