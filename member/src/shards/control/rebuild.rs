@@ -20,13 +20,13 @@ pub(crate) struct Rebuild {
     replica: Option<Placed>,
     /// The replica to copy, if the operator has named one. The same table has the choice and the rebuild.
     source: Option<Choice>,
-    /// The version of the table at this call's last proposal.
-    proposed_at: Option<u64>,
+    /// The shard's row in this call's last proposal.
+    proposed: Option<Box<Row>>,
 }
 
 impl Rebuild {
     pub(crate) const fn new(shard: u16, member: MemberId, source: Option<Choice>) -> Self {
-        Self { shard, member, replica: None, source, proposed_at: None }
+        Self { shard, member, replica: None, source, proposed: None }
     }
 
     pub(super) fn step(&mut self, context: &Context<'_>, is_settled: bool) -> Step {
@@ -39,8 +39,7 @@ impl Rebuild {
         let Some(replica) = self.replica else { return Step::Refused(Refusal::NothingToRebuild) };
         if row.rebuilt.contains(&replica.id) {
             // Another call may have begun the rebuild, without this call's choice.
-            let has_chosen = self.proposed_at.is_some_and(|version| row.judged_at > version);
-            return if has_chosen { Step::Done } else { self.choose_only(context, is_settled) };
+            return if self.has_chosen(row) { Step::Done } else { self.choose_only(context, is_settled) };
         }
         if !row.listed().any(|it| *it == replica) {
             return Step::Refused(Refusal::NothingToRebuild);
@@ -71,8 +70,16 @@ impl Rebuild {
             };
         }
         next.begin_rebuild(replica.id);
-        self.proposed_at = Some(table.version);
+        self.proposed = Some(Box::new(next.clone()));
         Step::propose(table, |table| table.shards[usize::from(self.shard)] = next)
+    }
+
+    /// True if the row has a verdict from after this call's proposal, by which the same replicas differ.
+    fn has_chosen(&self, row: &Row) -> bool {
+        self.proposed.as_ref().is_some_and(|proposed| {
+            row.judged_at >= proposed.judged_at
+                && row.listed().all(|it| row.differs(it.id) == proposed.differs(it.id))
+        })
     }
 
     /// The step of a call whose replica is being rebuilt already.

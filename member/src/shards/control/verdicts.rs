@@ -180,6 +180,20 @@ mod tests {
     }
 
     #[test]
+    fn a_rebuild_does_not_take_another_verdict_for_its_own_choice() {
+        let different = different_after(false, true, |context| {
+            let mut rebuild = Rebuild::new(0, MemberId(3), Some(Choice::new(0, MemberId(1))));
+            assert!(matches!(rebuild.step(context, true), Step::Propose(_)));
+            // That proposal loses to another rebuild, and a check follows.
+            let rebuilt = context.table.changed(|table| table.shards[0].begin_rebuild(ReplicaId(3)));
+            let verdict = Verdict { index: 7, different: vec![ReplicaId(3)], equal: vec![ReplicaId(1)] };
+            let judged = rebuilt.changed(|table| table.shards[0].judge(&verdict, rebuilt.version + 1));
+            rebuild.step(&Context { table: &judged, ..*context }, true)
+        });
+        assert_eq!(different, Ok(vec![3, 2]));
+    }
+
+    #[test]
     fn a_copy_that_a_verdict_does_not_vouch_for_differs_too() {
         let judge = |is_copy, equal: &[u64]| {
             let equal = equal.iter().copied().map(ReplicaId).collect();
