@@ -38,7 +38,10 @@ fn reword(reason: &str, cure: &[Cure], cluster: ClusterKind) -> Option<String> {
     let possible = cure.iter().filter(|action| is_possible(action, cluster));
     let texts =
         Vec::from_iter(possible.map(|action| own_words(action).unwrap_or_else(|| action.to_string())));
-    Some(format!("{reason}: {}", texts.join(", or ")))
+    // A fixed program does not repair a state that differs already.
+    let needs_both = matches!(cure, [Cure::FixProgram, Cure::RebuildReplica { .. }]);
+    let conjunction = if needs_both { ", and then " } else { ", or " };
+    Some(format!("{reason}: {}", texts.join(conjunction)))
 }
 
 fn is_possible(action: &Cure, cluster: ClusterKind) -> bool {
@@ -127,6 +130,14 @@ mod tests {
         let [no_shards, _, spread] = CLUSTERS.map(|cluster| text_of(&Refusal::NoLeader, cluster));
         assert!(spread.contains("`recover-shard`") && !spread.contains("`recover`"), "{spread}");
         assert!(no_shards.contains("`recover`") && !no_shards.contains("`recover-shard`"), "{no_shards}");
+    }
+
+    #[test]
+    fn a_replica_that_differs_needs_a_fixed_program_and_then_a_rebuild() {
+        let problem =
+            raftring_member::Problem::DifferentReplica { shard: Some(2), url: URL.to_owned(), index: 7 };
+        let text = reword(&problem.reason(), &problem.cure(), ClusterKind::Spread).expect("a command helps");
+        assert!(text.contains("fix the program, and then "), "{text}");
     }
 
     #[test]
