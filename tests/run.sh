@@ -31,7 +31,7 @@ short_steps() {
 # These three steps are `--long`, and the jobs of the workflow.
 step_checks() {
     need protoc protobuf-compiler
-    run scripts dependencies lints features rustdoc api users
+    run scripts dependencies lints features rustdoc api
 }
 
 step_simulators() {
@@ -40,7 +40,7 @@ step_simulators() {
 
 step_processes() {
     build_long_tests
-    run build_release doctests faults examples raft_rs_server long_tests beside_etcd variants
+    run build_release doctests faults examples long_tests variants
 }
 
 long_steps() {
@@ -53,7 +53,8 @@ long_steps() {
 }
 
 release_steps() {
-    run unpublished benchmarks fuzz_targets musl go aeron zeromq other_features packages dependents latest_openraft
+    run unpublished raft_rs_server benchmarks fuzz_targets musl go aeron zeromq other_features
+    run users packages dependents latest_openraft
     run models simulations exhaustive heavy_tests etcd deployment supervisors redis_clients
 }
 

@@ -36,8 +36,6 @@ step_lints() {
         check "lints" "${packages[@]}" --all-targets
         check "lints of the long tests" "${packages[@]}" "${long_binaries[@]}"
     fi
-    RUSTFLAGS="--cfg loom" check "lints of the loom models" --package raftring --no-default-features --lib --profile test \
-        --target-dir "$target/loom"
     [ "$all" = 0 ] || check "all packages with their default features" --workspace --all-targets
 }
 

@@ -131,10 +131,6 @@ step_unpublished() {
     step "unpublished packages" with_few_threads test_unpublished --tests -- --include-ignored "${without_other_steps[@]}"
 }
 
-step_beside_etcd() {
-    step "a cluster with a real etcd" test_unpublished --test cluster -- --include-ignored mixed::one_etcd
-}
-
 # The run checks no figure, so its build need not be optimised.
 step_perf_script() {
     step "perf/run.sh, briefly" without_clippy with CARGO_PROFILE_RELEASE_OPT_LEVEL=0 \
