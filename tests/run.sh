@@ -31,11 +31,11 @@ short_steps() {
 # These three steps are `--long`, and the jobs of the workflow.
 step_checks() {
     need protoc protobuf-compiler
-    run scripts dependencies lints features rustdoc api
+    run scripts dependencies lints features rustdoc api users
 }
 
 step_simulators() {
-    run instructions perf_script member_simulator changed_models
+    run instructions perf_script changed_code
 }
 
 step_processes() {
@@ -54,7 +54,7 @@ long_steps() {
 
 release_steps() {
     run unpublished raft_rs_server benchmarks fuzz_targets musl go aeron zeromq other_features
-    run users packages dependents latest_openraft
+    run packages dependents latest_openraft
     run models simulations exhaustive heavy_tests etcd deployment supervisors redis_clients
 }
 

@@ -65,11 +65,18 @@ step_models() {
         --config profile.release.package.generator.opt-level=2 models::
 }
 
-# The models have passed in this commit, so CI runs them only if their code differs from it.
+# These steps have passed in these commits, so CI runs each only if its code differs from that.
 models_passed_in=9fc30c26
+member_simulator_passed_in=fcfb51d7
 
-step_changed_models() {
-    [ "$all" = 1 ] || git diff --quiet "$models_passed_in" -- src/sync src/buf src/primitives.rs src/models.rs || step_models
+# is_due <commit> <paths...>
+is_due() {
+    [ "$all" = 1 ] || ! git diff --quiet "$1" -- "${@:2}"
+}
+
+step_changed_code() {
+    ! is_due "$member_simulator_passed_in" member/src || step_member_simulator
+    ! is_due "$models_passed_in" src/sync src/buf src/primitives.rs src/models.rs || step_models
 }
 
 step_exhaustive() {
