@@ -31,11 +31,11 @@ short_steps() {
 # These three steps are `--long`, and the jobs of the workflow.
 step_checks() {
     need protoc protobuf-compiler
-    run scripts dependencies lints features rustdoc api users
+    run scripts dependencies lints features rustdoc api users instructions
 }
 
 step_simulators() {
-    run instructions perf_script changed_code
+    run perf_script changed_code
 }
 
 step_processes() {
@@ -44,10 +44,8 @@ step_processes() {
 }
 
 long_steps() {
-    # A step in the background that installed it could meet the lock of another installation.
-    need valgrind valgrind
-    # This step gets the CPU time that the builds and the tests with real processes leave.
-    in_background 19 simulators
+    # These steps get the CPU time that the builds and the tests with real processes leave.
+    in_background 19 build_instructions simulators
     run processes checks
     finish_background
 }

@@ -177,6 +177,11 @@ step_benchmarks() {
     step "benchmark of a large state, briefly" cargo test --locked --bench large_state
 }
 
+step_build_instructions() {
+    step "build of the counter of instructions" without_clippy cargo build --locked --release --package raftring-instructions
+}
+
+# This step must not run in the background: a starved server does the work of its timers for more of the messages.
 step_instructions() {
     if ! need valgrind valgrind; then
         skip "the budgets of instructions: no valgrind"

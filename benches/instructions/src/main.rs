@@ -3,7 +3,8 @@
 //!     cargo run --release --package raftring-instructions [-- --functions] [DESIGN...]
 //!
 //! The server runs under callgrind. The client sends each message only when all threads of the server sleep, so raftring's counts
-//! hardly depend on the machine's speed.
+//! hardly depend on the machine's speed. They grow by a tenth if the server gets almost no CPU time, because its timers then
+//! expire between the messages.
 
 mod callgrind;
 mod messages;
