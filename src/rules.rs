@@ -89,6 +89,8 @@ pub enum Rule {
     ClaimWaitsForProbe,
     /// The time of that probe's lookup does not count as a silence of the URL.
     LookupIsNoSilence,
+    /// A claim that has waited in vain for that probe displaces no process that is connected.
+    UndecidedClaimIsRepeated,
     /// A probe that has connected gets more time for its answer.
     OpenProbeGetsMoreTime,
     /// A probe gets at least the time that an earlier answer has taken.

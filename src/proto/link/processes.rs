@@ -12,7 +12,8 @@
 //! | is silent, and the process was displaced otherwise | is refused if the current process is connected and [outranks](Processes::outranks) it |
 //!
 //! Only the time for which the probe waits for the URL counts as silence. A peer that knows no process yet has no fail-over to hurry,
-//! so it admits none before its first probe has ended.
+//! so it admits none before its first probe has ended. A claim whose wait ends before the URL is silent, as during a slow lookup,
+//! displaces no process that is connected, and is asked to try again.
 //!
 //! A claim may come from a process that has exited since. So it displaces or is refused only if its process has run after the
 //! current one was admitted. Otherwise it is asked to try again, which only a running process does.
@@ -161,8 +162,7 @@ impl Processes {
 
     /// Returns the time until which this claim waits for a probe, or `None` if it needs none any more.
     pub(crate) fn waits_until(&self, claim: &Claim, connectivity: Connectivity) -> Option<Instant> {
-        let is_probed = self.probed_at >= Some(claim.arrived_at);
-        if self.current() == Some(claim.start) || is_probed || !Rule::ClaimWaitsForProbe.holds() {
+        if self.current() == Some(claim.start) || self.is_probed(claim) || !Rule::ClaimWaitsForProbe.holds() {
             return None;
         }
         let limit = claim.arrived_at + PROBE_WAIT_MAX;
@@ -193,6 +193,16 @@ impl Processes {
         }
     }
 
+    /// True if a probe that began after the claim has ended.
+    fn is_probed(&self, claim: &Claim) -> bool {
+        self.probed_at >= Some(claim.arrived_at)
+    }
+
+    /// True if the probe has neither ended nor waited for the URL long enough.
+    fn is_undecided(&self, claim: &Claim, connectivity: Connectivity, now: Instant) -> bool {
+        !self.is_probed(claim) && self.silent_at(claim, connectivity).is_none_or(|at| now < at)
+    }
+
     fn awaits_first_probe(&self, claim: &Claim) -> bool {
         let has_time = self.first_put_off_at.is_none_or(|at| claim.arrived_at < at + FIRST_PROBE_TIME_MAX);
         self.current.is_none() && self.probed_at.is_none() && has_time && Rule::FirstProbeIsAwaited.holds()
@@ -200,7 +210,8 @@ impl Processes {
 
     /// Judges a claim that has waited. A process that is admitted becomes the current one.
     pub(crate) fn judge(&mut self, claim: &Claim, connectivity: Connectivity, now: Instant) -> Verdict {
-        if self.awaits_first_probe(claim) && self.silent_at(claim, connectivity).is_none_or(|at| now < at) {
+        let is_undecided = self.is_undecided(claim, connectivity, now);
+        if self.awaits_first_probe(claim) && is_undecided {
             self.first_put_off_at.get_or_insert(claim.arrived_at);
             return Verdict::Outdated;
         }
@@ -218,6 +229,9 @@ impl Processes {
         let is_connected = connectivity.is_connected || now < since + CONNECT_TIME;
         let is_outranked = known.is_some() && is_connected && self.outranks(current, claim.start);
         if !is_twin && !is_outranked {
+            if is_undecided && connectivity.is_connected && Rule::UndecidedClaimIsRepeated.holds() {
+                return Verdict::Outdated;
+            }
             self.make_current(claim.start, &claim.address, now);
             return Verdict::Admitted;
         }

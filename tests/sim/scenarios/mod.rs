@@ -82,6 +82,7 @@ noticed_by! {
     LinkOutlastsFailedTrial => contract::a_link_survives_an_outage,
     ClaimWaitsForProbe => processes::a_clone_neither_disturbs_the_member_nor_reaches_raft,
     LookupIsNoSilence => processes::a_slow_lookup_lets_no_clone_in,
+    UndecidedClaimIsRepeated => processes::a_lookup_that_outlasts_the_claim_lets_no_clone_in,
     OpenProbeGetsMoreTime => processes::a_slow_answer_lets_no_clone_in,
     AnswerShowsDistance => processes::a_distant_member_is_kept_before_its_first_echo,
     FirstProbeIsAwaited => processes::the_restarts_of_a_peer_let_no_near_clone_of_a_distant_member_in,

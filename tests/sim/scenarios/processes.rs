@@ -37,6 +37,27 @@ pub(super) fn a_slow_lookup_lets_no_clone_in() {
 }
 
 #[test]
+pub(super) fn a_lookup_that_outlasts_the_claim_lets_no_clone_in() {
+    let mut cluster = Cluster::connected(Mode::Engines);
+    network(|network| network.lookup_time = ms(2_500));
+    cluster.name_all(&[HOME]);
+    assert_clone_is_refused(&mut cluster);
+}
+
+#[test]
+fn a_restart_elsewhere_after_a_power_cut_is_admitted_while_no_lookup_ends() {
+    let mut cluster = Cluster::connected(Mode::Engines);
+    network(|network| network.lookup_time = ms(60_000));
+    cluster.name_all(&[HOME]);
+    cluster.kill(HOME, true);
+    cluster.start(ELSEWHERE);
+    cluster.run(9_000);
+    cluster.take_seen();
+    cluster.run(500);
+    assert_eq!(cluster.senders(), [[2], [2]]);
+}
+
+#[test]
 pub(super) fn a_slow_answer_lets_no_clone_in() {
     let mut cluster = Cluster::connected(Mode::Engines);
     network(|network| network.distances[HOME] = ms(100));

@@ -75,7 +75,7 @@ fn clones_disturb_nothing(mode: Mode) {
     note("runs with clones", mode);
     let mut cluster = Cluster::connected(mode);
     if chance(0.5) {
-        network(|network| network.lookup_time = ms(one_of(&[0, 60, 1_500])));
+        network(|network| network.lookup_time = ms(one_of(&[0, 60, 1_500, 2_500])));
         cluster.name_all(&[HOME]);
     }
     for _ in 0..STEPS {
