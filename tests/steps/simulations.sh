@@ -79,7 +79,14 @@ step_changed_code() {
     ! is_due "$models_passed_in" src/sync src/buf src/primitives.rs src/models.rs || step_models
 }
 
+# simulate_exhaustively <what> <seeds> <filters...>
+simulate_exhaustively() {
+    step "$1, $2 seeds" with "${quickly_built[@]}" RAFTRING_SIM_SEEDS="$2" cargo test --package raftring --release \
+        --features test-support,tokio,zstd --locked --test sim -- --ignored --nocapture "${@:3}"
+}
+
 step_exhaustive() {
-    step "simulator, 10,000 seeds" with "${quickly_built[@]}" RAFTRING_SIM_SEEDS=10000 cargo test --package raftring --release \
-        --features test-support,tokio,zstd --locked --test sim -- --ignored --nocapture
+    # A run with twins takes a third of a second.
+    simulate_exhaustively "simulator of twins" 1000 one_process_speaks
+    simulate_exhaustively simulator 10000 --skip one_process_speaks
 }
