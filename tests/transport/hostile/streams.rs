@@ -9,11 +9,11 @@ use raftring::{Direction, Event};
 use raftring_testkit::{PATIENCE, wait_until, wait_within};
 
 use super::server::Attacked;
-use crate::common::app;
 use crate::common::client::{
     Request, SOON, connect, exchange, is_open, read_head, read_to_end, time_to_close,
 };
 use crate::common::dead_endpoint::DeadEndpoint;
+use crate::common::{app, peer_stats};
 
 const PATH: &str = "/raft/stream/msgapp/2";
 
@@ -98,7 +98,9 @@ fn a_client_that_does_not_read_is_disconnected_and_uses_no_more_memory_than_its_
         let mut message = app(index, 1);
         message.entries[0].data = Some(payload.clone());
         refused += attacked.one.transport().send([message]).dropped;
-        assert!(attacked.one.transport().queued(2).1 <= 4 << 20);
+        // If the stream is closed before this loop ends, the rest waits for `POST /raft`, in a queue with its own limit.
+        let stats = peer_stats(attacked.one.transport(), 2);
+        assert!(stats.msgapp.queued_bytes <= 4 << 20);
     }
     assert!(refused > 0, "the queue is bounded");
     assert!(attacked.blocks() < before + (4 << 20), "{} over {before}", attacked.blocks());
