@@ -22,8 +22,8 @@ const SCRAPE_INTERVAL: Duration = Duration::from_millis(500);
 /// These change only with faults that this test does not cause. They must have a value all the same.
 const CALM_PANELS: [&str; 3] = ["Panics, 1 h", "Backpressure", "Queued messages"];
 
-/// This one is empty without TLS.
-const EMPTY_PANEL: &str = "Certificates expire in";
+/// The first is empty without TLS. The second shows what an engine reports, and members have the panel "Lag".
+const EMPTY_PANELS: [&str; 2] = ["Certificates expire in", "Lag of followers"];
 
 /// The results that each panel has shown, by its title.
 struct Panels {
@@ -71,8 +71,10 @@ impl Panels {
 
     fn unchanged(&self) -> Vec<String> {
         let needed = |title: &str| if CALM_PANELS.contains(&title) { 1 } else { 2 };
-        let lacking =
-            self.shown.iter().filter(|(title, shown)| *title != EMPTY_PANEL && shown.len() < needed(title));
+        let lacking = self
+            .shown
+            .iter()
+            .filter(|(title, shown)| !EMPTY_PANELS.contains(&title.as_str()) && shown.len() < needed(title));
         lacking.map(|(title, _)| title.clone()).collect()
     }
 
