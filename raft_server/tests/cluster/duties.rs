@@ -14,7 +14,7 @@ use crate::member::Kind::{self, Etcd, Raftring};
 use crate::tell::tell;
 
 /// The TTL of a lease that is meant to expire: longer than a busy machine stalls its renewals.
-const TTL_S: u64 = 8;
+const TTL_S: u64 = 20;
 
 /// The TTL of a lease that is not meant to expire.
 const LONG_TTL_S: u64 = 600;
