@@ -119,6 +119,8 @@ fn three_full_members_are_backed_up_and_new_members_relieve_them() {
         }
         world.run_until(|world| world.machines[3].app.served.iter().all(|[write, _]| *write > 0))?;
         world.cluster.busy_shards = 0;
+        // A shard that is at both new members already needs room at a third one.
+        world.machines[1].crowd(4 * SMALL_ROOM, FOR_EVER);
         world.remove_until_gone(3, 0)?;
         check(world.lives()[1..3] == lives[1..3], || "a full member has stopped".into())?;
         world.repair()
