@@ -67,7 +67,7 @@ step_models() {
 
 # These steps have passed in these commits, so CI runs each only if its code differs from that.
 models_passed_in=9fc30c26
-member_simulator_passed_in=fcfb51d7
+member_simulator_passed_in=019ff9cd
 
 # is_due <commit> <paths...>
 is_due() {
