@@ -65,7 +65,7 @@ step_models() {
         --config profile.release.package.generator.opt-level=2 models::
 }
 
-# These steps have passed in these commits, so CI runs each only if its code differs from that.
+# These steps have passed in these commits with the seeds of CI, so CI runs each only if its code differs from that.
 models_passed_in=9fc30c26
 member_simulator_passed_in=019ff9cd
 
