@@ -244,6 +244,8 @@ pub(crate) enum Rule {
     FullDiskKeepsSnapshotRoom,
     /// Replicas move away from a disk that is filling.
     FillingDiskIsEvacuated,
+    /// Outside a repair, a new replica leaves room for the margin that its own state adds to the disk.
+    NewReplicaRaisesMargin,
     /// The replicas of a member whose disk hangs, or that is impaired and lags, are replaced like those of a silent member.
     FailingMemberIsReplaced,
     /// Other members are preferred to an impaired one as the target of a replica move.

@@ -25,6 +25,13 @@ const DATABASE_DIVISOR: u64 = 2;
 /// no replica away as long as the states could double.
 const MARGIN_DIVISOR: u64 = 10;
 
+/// A new replica needs this many times the size of its state: for the snapshot that it receives, a state on
+/// disk, and its next snapshot.
+pub(crate) const ROOM_FACTOR: u64 = 3;
+
+/// Outside a repair, new replicas must leave this many margins free, so that they need not move away again.
+const SPARE_MARGINS: u64 = 2;
+
 /// New replicas must leave space for the journal and its flushes: `log_bytes` times this factor, or the volume divided by
 /// `JOURNAL_DIVISOR` if that is less.
 const JOURNAL_FACTOR: u64 = 7;
@@ -72,6 +79,10 @@ impl DiskSpace {
         self.exhausted_level() + for_moves + self.database_bytes.load(Relaxed)
     }
 
+    const fn margin_max(&self) -> u64 {
+        self.volume_bytes / MARGIN_DIVISOR
+    }
+
     /// A queued record needs space twice: in the journal, and for the flush of its write buffer.
     fn is_below(&self, level: u64) -> bool {
         self.free_bytes() < level + 2 * self.queued_bytes()
@@ -106,9 +117,16 @@ impl DiskSpace {
         self.free_bytes().saturating_sub(self.journal_bytes.max(self.full_level()))
     }
 
-    /// The bytes that other new replicas may take. They leave twice the margin, so no replica returns to a disk that it has left.
+    /// The bytes that other new replicas may take. Their states raise the margin until it is at its largest, so the margin
+    /// that counts is the one after their arrival.
     pub(crate) fn spare_room(&self) -> u64 {
-        self.room().saturating_sub(2 * self.margin_bytes.load(Relaxed))
+        let room_beside = |margin: u64| self.room().saturating_sub(SPARE_MARGINS * margin);
+        let beside_present = room_beside(self.margin_bytes.load(Relaxed));
+        if !Rule::NewReplicaRaisesMargin.holds() {
+            return beside_present;
+        }
+        let beside_raised = beside_present / (ROOM_FACTOR + SPARE_MARGINS) * ROOM_FACTOR;
+        beside_raised.max(room_beside(self.margin_max()))
     }
 
     pub(crate) fn free_bytes(&self) -> u64 {
@@ -132,7 +150,7 @@ impl DiskSpace {
             total += size;
         }
         self.snapshot_bytes.store(largest.min(self.volume_bytes / SNAPSHOT_DIVISOR), Relaxed);
-        self.margin_bytes.store(total.min(self.volume_bytes / MARGIN_DIVISOR), Relaxed);
+        self.margin_bytes.store(total.min(self.margin_max()), Relaxed);
     }
 
     pub(crate) fn publish_database_room(&self, bytes: u64) {
@@ -176,6 +194,21 @@ mod tests {
         assert_eq!(levels(3, 160, &[50; 10]), [true, false, false]);
         assert_eq!(levels(3, 65, &[50; 10]), [true, true, false]);
         assert_eq!(levels(3, 5, &[50; 10]), [true, true, true]);
+    }
+
+    #[test]
+    fn a_replica_that_takes_all_spare_room_leaves_twice_the_margin_that_the_disk_has_with_it() {
+        let config = Config { replicas: 3, log_bytes: 10 * MIB, ..Config::new("a", "", [""]) };
+        for (free, present) in [(150, 0), (300, 20), (500, 50), (900, 0), (600, 200)] {
+            let disk = DiskSpace::new(&config, 1_000 * MIB);
+            disk.publish_free_bytes(free * MIB);
+            disk.publish_states([present * MIB].into_iter());
+            let left = disk.room() - disk.spare_room();
+            let new = disk.spare_room() / ROOM_FACTOR;
+            disk.publish_states([present * MIB, new].into_iter());
+            let margins = SPARE_MARGINS * disk.margin_bytes.load(Relaxed);
+            assert_eq!(left / MIB, margins / MIB, "with {free} MiB free and a state of {present} MiB");
+        }
     }
 
     #[test]

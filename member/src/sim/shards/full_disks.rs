@@ -42,7 +42,7 @@ fn replicas_at(world: &World<'_>, at: usize) -> usize {
 #[test]
 #[ignore = "long"]
 fn replicas_leave_small_disks_before_they_are_full() {
-    assert_needs(&[Rule::FillingDiskIsEvacuated], Shape::SPREAD, |world| {
+    assert_needs(&[Rule::FillingDiskIsEvacuated, Rule::NewReplicaRaisesMargin], Shape::SPREAD, |world| {
         shrink_disks(world, &[0, 1]);
         let has_left = |world: &World<'_>| replicas_at(world, 0) < 3 && replicas_at(world, 1) < 3;
         world.poll_until(|world| has_left(world) || world.counts.failed_calls > 0)?;

@@ -14,6 +14,7 @@ use super::{Plan, Situation, first, leaders, suggests_partition};
 use crate::group::status::obstacle::MoveObstacle;
 use crate::rules::Rule;
 use crate::shards::control::sources::Sources;
+use crate::shards::storage::disk_space::ROOM_FACTOR;
 use crate::shards::table::{Joining, Placed, Row, Table};
 use crate::wire::ids::MemberId;
 use crate::wire::report::{LeaderReport, MemberReport};
@@ -23,10 +24,6 @@ pub(super) const INCOMING_MAX: usize = 2;
 
 /// The most new replicas that the leaders at one member send at a time. A full disk has room for only one snapshot.
 pub(super) const OUTGOING_MAX: usize = 4;
-
-/// A new replica needs this many times the size of its state: for the snapshot that it receives, a state on
-/// disk, and its next snapshot.
-const ROOM_FACTOR: u64 = 3;
 
 /// A repair that a shard needs.
 #[derive(Clone, Copy)]
