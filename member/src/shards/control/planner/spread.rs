@@ -328,10 +328,10 @@ impl<'a> Planner<'a> {
         let fitting = Vec::from_iter((0..self.hosts.all.len()).filter(fits));
         let mut able =
             Vec::from_iter(fitting.iter().copied().filter(|at| self.can_take(*at, shard, Room::All)));
-        let is_preferred = |at: &usize| !self.is_avoided(*at) && self.can_take(*at, shard, Room::Spare);
-        if able.iter().any(is_preferred) {
-            able.retain(is_preferred);
-        }
+        // A disk that fills up is better than another move that stalls.
+        let suitability = |at: &usize| (!self.is_avoided(*at), self.can_take(*at, shard, Room::Spare));
+        let best_suitability = able.iter().map(suitability).max();
+        able.retain(|at| Some(suitability(at)) == best_suitability);
         let deficit = |at: &usize| self.hosts.all[*at].deficit();
         let Some(largest_deficit) = able.iter().map(deficit).max() else {
             let is_any_heard = fitting.iter().any(|at| self.situation.reports.hears(self.hosts.all[*at].id));

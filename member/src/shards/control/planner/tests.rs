@@ -23,6 +23,7 @@ struct Cluster {
     /// The members that run, each with its report without shards.
     running: BTreeMap<u64, MemberReport>,
     overdue: Vec<u64>,
+    stalled: StalledMoves,
     last: Plan,
 }
 
@@ -35,6 +36,7 @@ impl Cluster {
             root: Membership::default(),
             running: BTreeMap::new(),
             overdue: Vec::new(),
+            stalled: StalledMoves::default(),
             last: Plan::default(),
         };
         for id in 1..=members {
@@ -86,7 +88,7 @@ impl Cluster {
             reports,
             silent: overdue,
             overdue,
-            stalled: &StalledMoves::default(),
+            stalled: &self.stalled,
             time: 1,
         };
         self.last = plan(&self.table, &situation);
@@ -367,6 +369,20 @@ fn a_member_without_room_or_in_trouble_gets_no_replica() {
         assert_eq!((cluster.settle(), cluster.last.obstacle), (0, Some(MoveObstacle::NoRoom)));
         cluster.table.leaving.push(MemberId(1));
         assert_eq!((cluster.settle(), cluster.table.count_at(MemberId(1))), (0, 8));
+    }
+}
+
+#[test]
+fn a_repair_avoids_the_target_of_a_stalled_move_also_if_the_other_member_has_no_spare_room() {
+    for (avoided, other) in [(0, 1), (1, 0)] {
+        let mut cluster = Cluster::new(1, 3, 5, 0);
+        let row = cluster.table.shards[0].clone();
+        let free = Vec::from_iter((1..=5).map(MemberId).filter(|id| !row.is_at(*id)));
+        cluster.stalled.avoided.push(free[avoided]);
+        cluster.running.entry(free[other].0).or_default().spare_room = Some(0);
+        cluster.kill(row.replicas[0].home.0);
+        assert_eq!(cluster.settle(), 1);
+        assert!(cluster.table.shards[0].is_at(free[other]));
     }
 }
 
