@@ -24,7 +24,7 @@
 //! | TestStopBlockedPipeline | `stop_with_forty_blocked_messages_completes_in_time_and_reports_each` |
 //! | TestSnapshotSend | `databases_of_every_size_arrive`, `a_source_that_fails_or_declares_a_wrong_size_leaves_no_file` |
 //! | TestStreamWriterAttachOutgoingConn | `only_the_newest_of_rapidly_replaced_streams_stays_open`, `each_connection_resets_the_codec_and_the_body` |
-//! | TestStreamWriterAttachBadOutgoingConn | `a_closed_connection_is_noticed_without_a_write`, `a_client_that_does_not_read_is_disconnected_and_uses_no_more_memory_than_its_send_queue` |
+//! | TestStreamWriterAttachBadOutgoingConn | `a_closed_connection_is_noticed_without_a_write`, `a_client_that_does_not_read_is_disconnected` |
 //! | TestStreamReaderDialRequest | `a_stream_request_is_the_same_as_from_go` |
 //! | TestStreamReaderDialResult | `only_200_is_a_stream_and_only_410_is_reported` |
 //! | TestStreamReaderStopOnDial | `stop_while_a_dial_waits_for_the_response` |

@@ -39,7 +39,7 @@
 //! | chunk headers and their share of the data | `malformed_chunks_are_rejected`, `chunks_with_too_much_framing_are_rejected`, `messages_split_into_chunks_of_one_byte_arrive` |
 //! | a frame, its entries | `declared_lengths_over_the_limits_are_refused_before_their_bytes_arrive`, `entries_of_one_frame_are_limited_in_sum` |
 //! | partial frames | `many_are_bounded_together_and_one_large_frame_always_finishes` |
-//! | queued messages | `a_client_that_does_not_read_is_disconnected_and_uses_no_more_memory_than_its_send_queue`, `the_queues_of_all_transports_share_one_limit` |
+//! | queued messages | `a_client_that_does_not_read_uses_no_more_memory_than_its_send_queue`, `the_queues_of_all_transports_share_one_limit` |
 //! | concurrent snapshots, their size and duration | `a_receiver_accepts_two_snapshots_at_once_and_answers_503_to_the_third`, `a_database_over_the_size_limit_is_rejected`, `a_snapshot_sender_that_stalls_or_sends_too_slowly_times_out` |
 //! | concurrent bodies and their duration | `a_body_over_the_limit_of_concurrent_bodies_is_rejected_and_the_others_complete`, `eight_bodies_of_one_member_are_read_at_once_and_other_senders_are_not_affected`, `a_trickling_body_times_out_after_30_s`, `a_large_body_may_arrive_over_a_slow_link` |
 //! | posts in flight and their connections | `four_posts_in_flight_and_sixty_four_queued_are_accepted`, `the_bytes_of_queued_posts_are_bounded`, `the_least_recently_used_idle_connection_is_closed_at_the_limit` |

@@ -13,7 +13,7 @@ use crate::common::client::{
     Request, SOON, connect, exchange, is_open, read_head, read_to_end, time_to_close,
 };
 use crate::common::dead_endpoint::DeadEndpoint;
-use crate::common::{app, peer_stats};
+use crate::common::{NEVER, app};
 
 const PATH: &str = "/raft/stream/msgapp/2";
 
@@ -81,10 +81,23 @@ fn data_after_a_stream_request_closes_the_connection() {
     attacked.assert_recovers();
 }
 
+/// Sends 125 MiB to the attacker, and returns how many messages were refused.
+fn flood(attacked: &Attacked, after_each: impl Fn()) -> usize {
+    let payload: bytes::Bytes = vec![7; 64 << 10].into();
+    let mut refused = 0;
+    for index in 1..=2_000 {
+        let mut message = app(index, 1);
+        message.entries[0].data = Some(payload.clone());
+        refused += attacked.one.transport().send([message]).dropped;
+        after_each();
+    }
+    refused
+}
+
 #[test]
-fn a_client_that_does_not_read_is_disconnected_and_uses_no_more_memory_than_its_send_queue() {
+fn a_client_that_does_not_read_uses_no_more_memory_than_its_send_queue() {
     let attacked = Attacked::start_with(|config| {
-        config.write_timeout = Duration::from_millis(500);
+        config.write_timeout = NEVER;
         config.lane_bytes_max = 4 << 20;
     });
     let dead_endpoint = DeadEndpoint::refusing();
@@ -92,18 +105,22 @@ fn a_client_that_does_not_read_is_disconnected_and_uses_no_more_memory_than_its_
     let stream = dial(&attacked, PATH);
     wait_until("it is up", || attacked.one.application.saw(is_up));
     let before = attacked.blocks();
-    let payload: bytes::Bytes = vec![7; 64 << 10].into();
-    let mut refused = 0;
-    for index in 1..=2_000 {
-        let mut message = app(index, 1);
-        message.entries[0].data = Some(payload.clone());
-        refused += attacked.one.transport().send([message]).dropped;
-        // If the stream is closed before this loop ends, the rest waits for `POST /raft`, in a queue with its own limit.
-        let stats = peer_stats(attacked.one.transport(), 2);
-        assert!(stats.msgapp.queued_bytes <= 4 << 20);
-    }
+    let refused = flood(&attacked, || assert!(attacked.one.transport().queued(2).1 <= 4 << 20));
     assert!(refused > 0, "the queue is bounded");
     assert!(attacked.blocks() < before + (4 << 20), "{} over {before}", attacked.blocks());
+    attacked.assert_undisturbed();
+    drop(stream);
+    attacked.assert_recovers();
+}
+
+#[test]
+fn a_client_that_does_not_read_is_disconnected() {
+    let attacked = Attacked::start_with(|config| config.write_timeout = Duration::from_millis(500));
+    let dead_endpoint = DeadEndpoint::refusing();
+    attacked.add_attacker(&dead_endpoint.url());
+    let stream = dial(&attacked, PATH);
+    wait_until("it is up", || attacked.one.application.saw(is_up));
+    flood(&attacked, || ());
     attacked.assert_undisturbed();
     wait_until("the stream is closed", || writers_down(&attacked) == 1);
     wait_until("raft is notified", || {
