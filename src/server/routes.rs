@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::limits::Permit;
-use super::serve::{Response, Served, WRITE_TIMEOUT};
+use super::serve::{Response, Served};
 use crate::data_path::receive::application::ReadsLinks;
 use crate::peer::probe::wall_time;
 use crate::proto::handshake::Refusal;
@@ -76,7 +76,6 @@ impl Served<'_> {
         let body = self.read_body(request, bytes_max).await?;
         let (sender, answer) = oneshot::channel();
         let deadline = clock::now() + endpoint.shared.config.route_timeout;
-        self.deadline.set_deadline(deadline + WRITE_TIMEOUT);
         serve(
             Request {
                 method: request.method.to_owned(),

@@ -25,8 +25,7 @@ use crate::raftpb::{ClassCounts, Message, MessageType};
 use crate::runtime::clock::now_unix_s;
 use crate::snapshot::{SinkError, SnapshotFolder, SnapshotSink};
 use crate::transfer::{
-    Ended, LOCAL_WAIT, OwnedFile, PART_BYTES_MIN, PartialSnapshot, Receiving, Slot, SlotKind, StallTimeout,
-    WriteBehind,
+    Ended, OwnedFile, PART_BYTES_MIN, PartialSnapshot, Receiving, Slot, SlotKind, StallTimeout, WriteBehind,
 };
 
 type OpenedSink = Result<Box<dyn SnapshotSink>, SinkError>;
@@ -245,8 +244,6 @@ impl Served<'_> {
                 step => return Ok(step),
             }
             self.read_more(&mut receiver.body).await;
-            // The connection has no deadline while this member's disk is busy.
-            self.set_timeout(LOCAL_WAIT);
         }
     }
 }

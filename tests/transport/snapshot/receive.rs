@@ -12,7 +12,7 @@ use raftring::{CoresConfig, Event, MemberId};
 use raftring_testkit::{PATIENCE, wait_until};
 
 use super::fixtures::{Saves, Two, database, snapshot};
-use crate::common::CLUSTER;
+use crate::common::{CLUSTER, disable_timeouts};
 
 /// The head of a request from member 1.
 pub(crate) fn head(more: &str) -> String {
@@ -275,6 +275,25 @@ fn a_snapshot_sender_that_stalls_or_sends_too_slowly_times_out() {
     }
     wait_until("the transfer times out", || two.receiver.count(stalled) == 2);
     two.assert_over(0, &[]);
+}
+
+/// Such a snapshot needs no read after that of the head, whose time limit is 5 s.
+#[test]
+#[ignore = "long"]
+fn a_snapshot_that_arrives_with_its_head_is_confirmed_after_a_slow_write() {
+    let two = Two::start_with(&CoresConfig::default(), disable_timeouts);
+    two.receiver.set(Saves::Hang);
+    let database = database(100);
+    let body = body(&snapshot(1, 2, 1), &database);
+    let request = [head(&format!("Content-Length: {}\r\n", body.len())).as_bytes(), &body].concat();
+    let mut stream = connect(address(&two));
+    stream.write_all(&request).expect("sent");
+    wait_until("it is being saved", || two.receiver.files() == 1);
+    std::thread::sleep(Duration::from_secs(7));
+    two.receiver.release.store(true, Ordering::SeqCst);
+    let response = answer(&mut stream);
+    assert!(response.starts_with("HTTP/1.1 204 "), "{response}");
+    two.assert_arrived(1, &database);
 }
 
 #[test]
