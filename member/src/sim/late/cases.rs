@@ -385,3 +385,23 @@ pub(in crate::sim) fn the_snapshots_of_a_new_member_are_no_fault<C: Subject>(bui
         |world, load, _| join_over_narrow_link(world, load, 200 * MS, 10 * SECOND),
     );
 }
+
+/// The state machines are busy for 70 % of the time, so the backlog from the time of the transfer shrinks slowly. How much of it is
+/// left when the member counts as caught up is a matter of chance, so the case tries several lengths of the transfer.
+pub(in crate::sim) fn the_backlog_of_a_new_member_is_no_fault<C: Subject>(build: Build<C>) {
+    let slow_down = |world: &mut World<'_, C>| {
+        for machine in &mut world.machines {
+            machine.apply_time = 700 * MS / WRITES_PER_SECOND;
+        }
+    };
+    let join = |seconds: u64| {
+        run(build, slow_down, |world, load, _| join_over_narrow_link(world, load, 20 * MS, seconds * SECOND))
+    };
+    let transfer_seconds = [8, 10, 12, 14];
+    for seconds in transfer_seconds {
+        assert_eq!(join(seconds), Ok(()), "with a transfer of {seconds} s");
+    }
+    let rule = Rule::BacklogIsNoFault;
+    let fails_without_rule = |seconds| without(rule, || join(seconds)).is_err();
+    assert_is_noticed(rule, || transfer_seconds.into_iter().any(fails_without_rule));
+}

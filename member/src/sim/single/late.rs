@@ -11,7 +11,7 @@ use crate::sim::Broken;
 use crate::sim::counts::Counts;
 use crate::sim::history::List;
 use crate::sim::late::{self, LIMITS, LOG_BYTES, Subject, cases};
-use crate::sim::sweeps::{assert_each_seed_passes, assert_is_noticed, without};
+use crate::sim::sweeps::{assert_each_seed_passes, without};
 use crate::sim::threads::GroupThread;
 use crate::sim::world::FOR_EVER;
 
@@ -161,11 +161,8 @@ fn a_slow_member_stays_named_through_a_rolling_restart() {
     cases::a_slow_member_stays_named_through_a_rolling_restart(build);
 }
 
-/// In this seed, writes take 69 ms in the state machine, and the new member catches up with nearly a second of them left.
 #[test]
 #[ignore = "long"]
 fn the_backlog_of_a_new_member_is_no_fault() {
-    let run = || late::rest(build, 990, &mut Counts::default());
-    assert_eq!(run(), Ok(()));
-    assert_is_noticed(Rule::BacklogIsNoFault, || without(Rule::BacklogIsNoFault, run).is_err());
+    cases::the_backlog_of_a_new_member_is_no_fault(build);
 }
