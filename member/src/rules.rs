@@ -292,6 +292,8 @@ pub(crate) enum Rule {
     LateLinkIsBroken,
     /// Followers ignore a leader that can send only a trickle, and elect another one.
     TricklingLeaderIsIgnored,
+    /// A suspect follower that has no leader gives the other voters time to elect one of them.
+    SuspectStandsBack,
     /// A member that keeps shards under-replicated for long is named.
     LaggingMemberIsNamed,
     /// A replica move that makes progress is not given up.

@@ -355,7 +355,9 @@ impl<S: StateMachine> Node<S> {
 
     fn tick(&mut self) -> Result<(), Failure> {
         self.review_marks()?;
-        election_order::adjust_timeout(&mut self.state, self.health_tracker.is_suspect());
+        let is_suspect = self.health_tracker.is_suspect();
+        election_order::adjust_timeout(&mut self.state, is_suspect);
+        election_order::stand_back(&mut self.state, is_suspect, self.health_tracker.is_isolated());
         self.failover.before_tick(&mut self.state.raft);
         self.last_pre_vote = None;
         raft_rs::tick(self)?;

@@ -121,6 +121,10 @@ impl NodeHealthTracker {
         self.measured.is_suspect
     }
 
+    pub(crate) const fn is_isolated(&self) -> bool {
+        self.is_isolated
+    }
+
     /// For a node with its own disk, whose log has `written` bytes so far. Returns true if a probe of the disk must begin.
     pub(crate) fn tick_disk(&mut self, state: &RaftState, written: u64) -> bool {
         let must_probe = self.disk.tick(state.now.elapsed, written);
