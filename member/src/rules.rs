@@ -290,6 +290,8 @@ pub(crate) enum Rule {
     DistantVoterKeepsUp,
     /// A link counts as broken if it is silent or far slower than a detour.
     LateLinkIsBroken,
+    /// A link is only as late as the quicker of its two streams.
+    QuickerStreamCounts,
     /// Followers ignore a leader that can send only a trickle, and elect another one.
     TricklingLeaderIsIgnored,
     /// A suspect follower that has no leader gives the other voters time to elect one of them.

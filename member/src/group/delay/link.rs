@@ -3,7 +3,7 @@
 //! The shortest round trip of a link is its *distance*, which is no fault. Only the excess over that counts as a wait.
 //!
 //! A ping takes the bulk stream, and so waits behind the appends as a call does. While that is far slower than the others, a second ping takes the urgent
-//! stream. That one waits only for the network, so it tells a bad link from a busy one.
+//! stream. That one waits behind no append, so it tells a bad link from a busy one.
 //!
 //! A restart of either end measures the distance again, so a faulty link then looks distant.
 

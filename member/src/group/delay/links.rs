@@ -5,7 +5,7 @@
 //! wait. A member that is down or late has no quick detour, so its links are not broken. A link that loses only its bulk
 //! stream needs no detour, because its other end is known to run.
 //!
-//! Time queued behind appends is ignored, and so is a detour whose round trip is longer.
+//! Time queued on only one stream is ignored, and so is a detour whose round trip is longer.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -63,11 +63,14 @@ impl Links {
         self.suspects = suspects.map(since).collect();
     }
 
-    /// What the network adds to a call to this member, without the wait behind appends.
+    /// What the network adds to a call to this member. Both streams cross it, so a wait that only one of them has is its own queue.
     fn network_wait(&self, member: u64, percentile: fn(Percentiles) -> Duration) -> Duration {
         let link = &self.by_member[&member];
-        let overdue = link.excess_of(link.urgent.silence(self.last_tick.now));
-        percentile(link.urgent.waits.percentiles()).max(overdue)
+        let [urgent, bulk] = [&link.urgent, &link.bulk].map(|stream| {
+            let overdue = link.excess_of(stream.silence(self.last_tick.now));
+            percentile(stream.waits.percentiles()).max(overdue)
+        });
+        if Rule::QuickerStreamCounts.holds() { urgent.min(bulk) } else { urgent }
     }
 
     /// The link's usual wait is compared with the high waits of the others, which need fewer samples. A long link hides jitter, so a

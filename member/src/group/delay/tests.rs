@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::error::lock;
+use crate::rules::SWITCHED_OFF;
 
 const TICK: Duration = Duration::from_millis(100);
 const MEMBERS: [u64; 3] = [1, 2, 3];
@@ -10,6 +11,8 @@ struct Meters {
     meters: [SharedMeter; 3],
     now: Duration,
     pings: usize,
+    /// For how long each ping on an urgent stream waits behind other messages.
+    urgent_queue: Duration,
 }
 
 fn start(member: u64, start: u64) -> SharedMeter {
@@ -25,7 +28,8 @@ fn start(member: u64, start: u64) -> SharedMeter {
 
 impl Meters {
     fn new() -> Self {
-        Self { meters: MEMBERS.map(|member| start(member, 1)), now: Duration::ZERO, pings: 0 }
+        let meters = MEMBERS.map(|member| start(member, 1));
+        Self { meters, now: Duration::ZERO, pings: 0, urgent_queue: Duration::ZERO }
     }
 
     fn of(&self, member: u64) -> std::sync::MutexGuard<'_, DelayMeter> {
@@ -39,11 +43,12 @@ impl Meters {
             for from in MEMBERS {
                 let (request, pings) = self.of(from).tick(self.now, self.now);
                 self.pings += pings.len();
-                for ping @ (to, _) in pings {
+                for ping @ (to, stream) in pings {
+                    let queued = if stream == Priority::Urgent { self.urgent_queue } else { Duration::ZERO };
                     let took = round_trip_ms(from.min(to), from.max(to)).map(Duration::from_millis);
                     let request = PingRequest::of_bytes(&request).expect("a ping");
                     let outcome = took.map(|_| self.of(to).respond(request)).ok_or(RequestError::NoLink);
-                    self.of(from).end_ping(ping, outcome, self.now + took.unwrap_or_default());
+                    self.of(from).end_ping(ping, outcome, self.now + queued + took.unwrap_or_default());
                 }
             }
         }
@@ -166,6 +171,21 @@ fn a_slow_link_is_broken_and_a_long_one_is_not() {
     meters.run(1, |_, _| Some(2));
     meters.run(10, slow);
     assert_eq!((meters.cut_off(), meters.slow()), ([vec![2], vec![1], vec![]], vec![]));
+}
+
+#[test]
+fn the_queue_of_the_urgent_stream_breaks_no_link() {
+    let broken_links = || {
+        let mut meters = Meters::new();
+        meters.run(10, |_, _| Some(2));
+        meters.urgent_queue = Duration::from_millis(90);
+        meters.of(1).note_load();
+        meters.run(10, |one, other| Some(if (one, other) == (1, 2) { 30 } else { 2 }));
+        meters.cut_off()
+    };
+    assert_eq!(broken_links(), [[0_u64; 0]; 3]);
+    SWITCHED_OFF.set(vec![Rule::QuickerStreamCounts]);
+    assert_eq!(broken_links(), [vec![2], vec![1], vec![]]);
 }
 
 #[test]
