@@ -10,7 +10,7 @@ use rustix::io::Errno;
 use super::directory::Directory;
 use super::shared::Shared;
 use crate::StateMachine;
-use crate::disk::{Checksum, check_room};
+use crate::disk::{Checksum, Dir as _, check_room};
 use crate::error::lock;
 
 /// Lets the inbox receive snapshots.
@@ -69,7 +69,8 @@ impl Sinks {
         let file = Box::new(self.files.sink(index).inspect_err(&*self.report)?);
         let dir = self.dir.clone();
         let report = Arc::clone(&self.report);
-        Ok(CheckedSink { file, checksum: Checksum::default(), dir, reserve: self.reserve, report })
+        let path = self.files.file(index);
+        Ok(CheckedSink { file, path, checksum: Checksum::default(), dir, reserve: self.reserve, report })
     }
 }
 
@@ -93,6 +94,8 @@ type OnError = Arc<dyn Fn(&SinkError) + Send + Sync>;
 /// Refuses a damaged snapshot before the log is replaced by it.
 pub(super) struct CheckedSink {
     file: Box<FileSink>,
+    /// The final name of the file.
+    path: PathBuf,
     checksum: Checksum,
     dir: Directory,
     /// The bytes that must stay free. Each write checks them, whereas a `FileSink` checks only every few MiB.
@@ -112,12 +115,16 @@ impl SnapshotSink for CheckedSink {
             let cause = "the snapshot has a wrong checksum: check the sender's disk";
             return Err(SinkError::Failed(cause.to_owned()));
         }
+        // A file at this index has the same state, and may be the member's own snapshot. The log knows the size and the head of that
+        // file, and the sender's program may write a format that this one cannot restore.
+        if self.path.try_exists()? {
+            return Ok(self.dir.sync()?);
+        }
         self.file.commit().inspect_err(&*self.report)
     }
 }
 
-/// Verifies a snapshot's checksum while it is sent. A transfer that resumes in the middle is not verified here. If its receiver
-/// finds damage, the next transfer begins at the start.
+/// Verifies a snapshot's checksum the first time that a transfer reads the file.
 pub(super) struct CheckedSource<F> {
     file: FileSource,
     /// The checksum of the first `checked` bytes.
@@ -159,25 +166,25 @@ mod tests {
     use super::*;
     use crate::snapshot::snapshot_file;
 
+    /// Receives a state at index 1, followed by the checksum of `checked`.
+    fn receive(sinks: &Sinks, state: &str, checked: &str) -> Result<(), SinkError> {
+        let mut sink = Box::new(sinks.open(1, false)?);
+        sink.write(state.as_bytes())?;
+        sink.write(&crc32fast::hash(checked.as_bytes()).to_le_bytes())?;
+        sink.commit()
+    }
+
     #[test]
-    fn only_a_snapshot_with_its_checksum_gets_a_name() {
+    fn only_a_snapshot_with_its_checksum_gets_a_name_and_it_replaces_no_other() {
         let dir = tempfile::tempdir().expect("a directory");
-        let files = SnapshotFolder::open(&dir).expect("it is there").with_reserve(0, 0);
-        for (index, checked) in [(1, "other"), (2, "state")] {
-            let file = Box::new(files.sink(index).expect("a file"));
-            let locked = Directory::lock(dir.path()).expect("it is free");
-            let report = Arc::new(|_: &_| ());
-            let mut sink = Box::new(CheckedSink {
-                file,
-                checksum: Checksum::default(),
-                dir: locked,
-                reserve: 0,
-                report,
-            });
-            sink.write(b"state").expect("room");
-            sink.write(&crc32fast::hash(checked.as_bytes()).to_le_bytes()).expect("room");
-            assert_eq!(sink.commit().is_ok(), index == 2);
-            assert_eq!(dir.path().join(snapshot_file::name(index)).exists(), index == 2);
+        let locked = Directory::lock(dir.path()).expect("it is free");
+        let sinks = Sinks::new(&locked, 0, |_| ()).expect("it is there");
+        let path = dir.path().join(snapshot_file::name(1));
+        assert!(receive(&sinks, "state", "other").is_err());
+        assert!(!path.exists());
+        for state in ["state", "STATE"] {
+            assert_eq!(receive(&sinks, state, state), Ok(()));
+            assert!(std::fs::read(&path).expect("it has its name").starts_with(b"state"));
         }
     }
 }
