@@ -108,7 +108,7 @@ impl Snapshots {
     pub(crate) fn accept(&self, message: &Message) -> Result<State> {
         let path = self.received.file(message.snapshot_index());
         let state = load_received(message, &path);
-        // Even if the file is invalid: a file that is received again would not replace it.
+        // Even if the file is invalid, because nothing else removes it before the next start.
         fs::remove_file(&path)?;
         let state = state?;
         self.save(&state)?;

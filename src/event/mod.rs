@@ -332,7 +332,7 @@ pub enum SnapshotError {
         /// The size of the message.
         bytes: usize,
     },
-    /// The [`SnapshotSource`](crate::SnapshotSource) returned an error.
+    /// The [`SnapshotSource`](crate::SnapshotSource) returned an error, or has changed while it was sent.
     #[error("the source failed: {0}")]
     Source(String),
     /// The source returned more or fewer bytes than it had declared.

@@ -146,7 +146,7 @@ impl Peers {
     /// [`Input::File`](crate::Input::File), or neither. [The manual](crate::manual::files) has the rules.
     ///
     /// The handle has the outcome, which is `Ok` once the peer's engine has confirmed the file. Await it in another task, or call
-    /// `outcome` at each tick. After a failure, a call with the same message and the same source resumes the transfer.
+    /// `outcome` at each tick. After a failure, a call with the same message and the same source can resume the transfer.
     ///
     /// ```no_run
     /// # async fn run(peers: raftring::Peers) -> Result<(), Box<dyn std::error::Error>> {

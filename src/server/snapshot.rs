@@ -17,8 +17,8 @@ use crate::proto::codec::screen;
 use crate::proto::handshake::{Refusal, write_snapshot_offset};
 use crate::proto::http::head::RequestHead;
 use crate::proto::snapshot::{
-    ENGINE_TAKES_NO_SNAPSHOTS, NoSlot, SinkFailure, SnapshotIdentity, SnapshotReceiver, SnapshotStep,
-    parse_offset,
+    Checksum, ENGINE_TAKES_NO_SNAPSHOTS, FileRefusal, Hasher, NoSlot, SinkFailure, SnapshotIdentity,
+    SnapshotReceiver, SnapshotStep, parse_offset,
 };
 use crate::raft::{Origin, Raft, Via};
 use crate::raftpb::{ClassCounts, Message, MessageType};
@@ -36,12 +36,16 @@ const UNKNOWN_SENDER: MemberId = MemberId(0);
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Served<'_> {
-    /// Receives one snapshot. The connection is closed afterwards.
-    pub(super) async fn snapshot(&mut self, request: &RequestHead<'_>) -> Result<Response, Refusal> {
+    /// Receives one snapshot, whose request may have announced the checksum of its database. The connection is closed afterwards.
+    pub(super) async fn snapshot(
+        &mut self,
+        request: &RequestHead<'_>,
+        checksum: Option<Checksum>,
+    ) -> Result<Response, Refusal> {
         self.complete_handshake();
         // The kernel must not close the connection before the stall timeout.
         let _ = self.conn.set_user_timeout(self.endpoint.shared.config.snapshot_stall_timeout);
-        self.take_snapshot(request).await?;
+        self.take_snapshot(request, checksum).await?;
         Ok(self.no_content(request, false))
     }
 
@@ -62,7 +66,11 @@ impl Served<'_> {
         Ok(Response { head, body: Bytes::new(), keep_alive: false })
     }
 
-    async fn take_snapshot(&mut self, request: &RequestHead<'_>) -> Result<(), Refusal> {
+    async fn take_snapshot(
+        &mut self,
+        request: &RequestHead<'_>,
+        checksum: Option<Checksum>,
+    ) -> Result<(), Refusal> {
         let endpoint = self.endpoint;
         let began = Instant::now();
         let config = &endpoint.shared.config;
@@ -109,8 +117,19 @@ impl Served<'_> {
         let receiving = endpoint.shared.incoming.begin(receiving);
         endpoint.emit(&Event::SnapshotReceiveBegan { peer, index, offset });
         let refusal = Some(Refusal::SnapshotProcess("the application panicked".to_owned()));
-        let mut receipt =
-            Receipt { endpoint, recipient, metrics, receiving, identity, offset, began, refusal };
+        let part_identity =
+            checksum.zip(identity).map(|(checksum, identity)| checksum.identify_part(identity));
+        let mut receipt = Receipt {
+            endpoint,
+            recipient,
+            metrics,
+            receiving,
+            checksum,
+            part_identity,
+            offset,
+            began,
+            refusal,
+        };
         let result = self.take_database(request, &mut receiver, &receipt, message).await;
         receipt.refusal = result.as_ref().err().cloned();
         result
@@ -175,13 +194,16 @@ impl Served<'_> {
             over: &over,
             stall_timeout: endpoint.shared.config.snapshot_stall_timeout,
         };
-        let (mut behind, file) = receipt.open(&message, &timeout).await?;
+        let mut target = receipt.open(&message, &timeout).await?;
         receiver.body.handle_own_wait(Instant::now());
-        match self.fill(receiver, receipt, &mut behind, &timeout).await {
-            Ok(()) => saved(timeout.unless_over(behind.commit()).await)?,
+        match self.fill(receiver, receipt, &mut target, &timeout).await {
+            Ok(()) if receipt.checksum.is_some_and(|announced| announced != target.hasher.checksum()) => {
+                return Err(FileRefusal::Damaged.response());
+            }
+            Ok(()) => saved(timeout.unless_over(target.behind.commit()).await)?,
             Err(refusal) => {
                 if receiver.body.is_cut() && !over() {
-                    receipt.keep(behind, file, &message, &timeout).await;
+                    receipt.keep(target, &message, &timeout).await;
                 } else if refusal == Refusal::SnapshotSpace {
                     drop(endpoint.shared.incoming.take_all());
                 }
@@ -192,7 +214,7 @@ impl Served<'_> {
         // The sender may have been displaced during the transfer.
         self.admit_process(request).await?;
         let Recipient::Raft { raft, .. } = &receipt.recipient else {
-            let file = file.ok_or(Refusal::SnapshotOffset)?;
+            let file = target.file.ok_or(Refusal::SnapshotOffset)?;
             return self.deliver_file(&message, file, receipt.offset + receipt.bytes()).await;
         };
         let origin = Origin { peer: sender, via: Via::Snapshot, proposals: false };
@@ -210,7 +232,7 @@ impl Served<'_> {
         &mut self,
         receiver: &mut SnapshotReceiver,
         receipt: &Receipt<'_>,
-        behind: &mut WriteBehind,
+        target: &mut Target,
         timeout: &StallTimeout<'_>,
     ) -> Result<(), Refusal> {
         loop {
@@ -220,7 +242,8 @@ impl Served<'_> {
                         self.endpoint.check_is_peer(receipt.receiving.peer)?;
                     }
                     receipt.receiving.bytes.fetch_add(piece.len() as u64, Ordering::Relaxed);
-                    if saved(timeout.limit(behind.put(piece)).await)? {
+                    target.hasher.update(&piece);
+                    if saved(timeout.limit(target.behind.put(piece)).await)? {
                         receiver.body.handle_own_wait(Instant::now());
                     }
                 }
@@ -319,13 +342,24 @@ impl Endpoint {
     }
 }
 
+/// Where the pieces of a database go.
+struct Target {
+    behind: WriteBehind,
+    /// Has hashed all pieces, also those before an interruption.
+    hasher: Hasher,
+    /// What the sink writes, if this is the file of an engine.
+    file: Option<OwnedFile>,
+}
+
 /// One incoming snapshot, whose outcome is reported when this is dropped.
 struct Receipt<'a> {
     endpoint: &'a Endpoint,
     recipient: Recipient,
     metrics: Arc<PeerMetrics>,
     receiving: Arc<Receiving>,
-    identity: Option<SnapshotIdentity>,
+    checksum: Option<Checksum>,
+    /// `None` if the transfer cannot resume. Without a checksum nothing would prove that its parts belong together.
+    part_identity: Option<SnapshotIdentity>,
     /// Where a resumed transfer began.
     offset: u64,
     began: Instant,
@@ -335,21 +369,21 @@ struct Receipt<'a> {
 
 impl Receipt<'_> {
     /// Opens a new sink of the application, or reuses the sink of an interrupted transfer if the sender
-    /// resumes at exactly its offset. For an engine it also returns the file.
-    async fn open(
-        &self,
-        message: &Message,
-        timeout: &StallTimeout<'_>,
-    ) -> Result<(WriteBehind, Option<OwnedFile>), Refusal> {
+    /// resumes at exactly its offset.
+    async fn open(&self, message: &Message, timeout: &StallTimeout<'_>) -> Result<Target, Refusal> {
         let shared = &self.endpoint.shared;
         let part = shared.incoming.take(self.receiving.peer);
         if self.offset > 0 {
             let is_the_same = |part: &PartialSnapshot| {
-                (Some(part.identity), part.bytes) == (self.identity, self.offset)
+                (Some(part.identity), part.bytes) == (self.part_identity, self.offset)
                     && (part.index, part.term) == (message.snapshot_index(), message.snapshot_term())
             };
             let part = part.filter(is_the_same).ok_or(Refusal::SnapshotOffset)?;
-            return Ok((WriteBehind::resume(part.sink), part.file));
+            return Ok(Target {
+                behind: WriteBehind::resume(part.sink),
+                hasher: part.hasher,
+                file: part.file,
+            });
         }
         if let Some(part) = part {
             let _ = timeout.limit(part.remove()).await;
@@ -369,11 +403,7 @@ impl Receipt<'_> {
         self.open_new(message, timeout).await
     }
 
-    async fn open_new(
-        &self,
-        message: &Message,
-        timeout: &StallTimeout<'_>,
-    ) -> Result<(WriteBehind, Option<OwnedFile>), Refusal> {
+    async fn open_new(&self, message: &Message, timeout: &StallTimeout<'_>) -> Result<Target, Refusal> {
         let shared = &self.endpoint.shared;
         let helpers = self.endpoint.cores.snapshots().helpers(shared.config.snapshot_low_priority);
         let mut file = None;
@@ -392,30 +422,26 @@ impl Receipt<'_> {
             }
         };
         let opened = saved(timeout.limit(WriteBehind::open(helpers, make)).await);
-        Ok((opened.map_err(SinkFailure::mark_not_opened)?, file))
+        let behind = opened.map_err(SinkFailure::mark_not_opened)?;
+        Ok(Target { behind, hasher: Hasher::default(), file })
     }
 
     /// Keeps the received part, so that the sender can resume the transfer.
-    async fn keep(
-        &self,
-        behind: WriteBehind,
-        file: Option<OwnedFile>,
-        message: &Message,
-        timeout: &StallTimeout<'_>,
-    ) {
+    async fn keep(&self, target: Target, message: &Message, timeout: &StallTimeout<'_>) {
+        let Target { behind, hasher, file } = target;
         let from = self.receiving.peer;
         let bytes = self.receiving.bytes.load(Ordering::Relaxed);
         let time = self.endpoint.shared.config.snapshot_resume_time;
         if bytes >= PART_BYTES_MIN
             && !time.is_zero()
-            && let Some(identity) = self.identity
+            && let Some(identity) = self.part_identity
             && let Ok(Ok(sink)) = timeout.limit(behind.park()).await
             && !self.endpoint.is_stopping()
         {
             let index = message.snapshot_index();
             let term = message.snapshot_term();
             let until = Instant::now() + time;
-            let part = PartialSnapshot { from, index, term, identity, sink, file, bytes, until };
+            let part = PartialSnapshot { from, index, term, identity, sink, hasher, file, bytes, until };
             self.endpoint.shared.incoming.keep(part);
         }
     }

@@ -7,8 +7,9 @@
 //!   file.4.snap.db.part                  the file of an engine, which keeps this name until the engine moves it
 //! ```
 
+use std::fmt;
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, Write};
+use std::io::{self, BufRead, BufReader, Seek, Write};
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -16,6 +17,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::SystemTime;
 
 use rustix::fs::statvfs;
+use xxhash_rust::xxh3::Xxh3Default;
 
 use crate::private_files::{FILE_MODE, create_directory};
 use crate::snapshot::{SinkError, SnapshotSink, SnapshotSource};
@@ -31,6 +33,9 @@ const FREE_PERCENT_MIN: u64 = 10;
 /// delay the writes, and the final fsync would take as long as all of them. An fsync that takes 30 s counts
 /// as a hung disk, so the amount is small enough for disks of 300 KB/s.
 const SYNC_BYTES: u64 = 8 << 20;
+
+/// The size of one read when a received file is verified.
+const READ_BACK_BYTES: usize = 256 << 10;
 
 const PART: &str = ".snap.db.part";
 
@@ -107,8 +112,17 @@ impl SnapshotFolder {
         size: u64,
     ) -> Result<FileSink, SinkError> {
         self.check_space(size)?;
-        let file = OpenOptions::new().write(true).create_new(true).mode(FILE_MODE).open(part.path())?;
-        Ok(FileSink { folder: self.clone(), file, part, path, written: 0, unsynced: 0 })
+        let file =
+            OpenOptions::new().read(true).write(true).create_new(true).mode(FILE_MODE).open(part.path())?;
+        Ok(FileSink {
+            folder: self.clone(),
+            file,
+            part,
+            path,
+            written: 0,
+            unsynced: 0,
+            hasher: Box::default(),
+        })
     }
 
     /// Returns the path of the database of the snapshot at `index`, if it was received.
@@ -126,8 +140,9 @@ impl SnapshotFolder {
 }
 
 /// Writes one database to a file of a [`SnapshotFolder`]. The file appears under its final name only once it is
-/// complete and durable. An existing file is kept, because it holds the same snapshot.
-#[derive(Debug)]
+/// complete and durable, and replaces any file of that name.
+///
+/// `commit` reads the file back, and fails if another program has changed, moved or removed it.
 pub struct FileSink {
     folder: SnapshotFolder,
     file: File,
@@ -136,23 +151,56 @@ pub struct FileSink {
     path: Option<PathBuf>,
     written: u64,
     unsynced: u64,
+    /// Has hashed all bytes that were written.
+    hasher: Box<Xxh3Default>,
 }
 
 impl FileSink {
-    /// A part can wait for minutes until its transfer resumes, and another program may cut or delete it meanwhile.
-    fn check_is_intact(&self) -> Result<(), SinkError> {
-        let file = self.file.metadata()?;
-        if file.len() == self.written && file.nlink() > 0 {
-            return Ok(());
+    /// Fails unless the part is at its path and has its length. That is cheap enough for each write, so a transfer that resumes
+    /// with such a part fails at once.
+    fn check_is_in_place(&self) -> Result<(), SinkError> {
+        let own = self.file.metadata()?;
+        match fs::symlink_metadata(self.part.path()) {
+            Ok(named) if (named.dev(), named.ino(), named.len()) == (own.dev(), own.ino(), self.written) => {
+                Ok(())
+            }
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error.into()),
+            _ => Err(changed_part()),
         }
-        Err(SinkError::Failed("another program has changed or removed the part that was received".to_owned()))
+    }
+
+    /// Fails unless the part has the bytes that were written. Timestamps would miss a write through a memory map.
+    fn check_content(&self) -> Result<(), SinkError> {
+        let mut reader = BufReader::with_capacity(READ_BACK_BYTES, &self.file);
+        reader.rewind()?;
+        let mut stored = Xxh3Default::new();
+        while let bytes @ [_, ..] = reader.fill_buf()? {
+            stored.update(bytes);
+            let count = bytes.len();
+            reader.consume(count);
+        }
+        if stored.digest() == self.hasher.digest() { Ok(()) } else { Err(changed_part()) }
+    }
+}
+
+fn changed_part() -> SinkError {
+    SinkError::Failed("another program has changed or removed the part that was received".to_owned())
+}
+
+impl fmt::Debug for FileSink {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("FileSink")
+            .field("part", &self.part.path())
+            .field("written", &self.written)
+            .finish_non_exhaustive()
     }
 }
 
 impl SnapshotSink for FileSink {
     fn write(&mut self, bytes: &[u8]) -> Result<(), SinkError> {
-        self.check_is_intact()?;
+        self.check_is_in_place()?;
         self.file.write_all(bytes)?;
+        self.hasher.update(bytes);
         self.written += bytes.len() as u64;
         self.unsynced += bytes.len() as u64;
         if self.unsynced >= SYNC_BYTES {
@@ -164,12 +212,11 @@ impl SnapshotSink for FileSink {
     }
 
     fn commit(self: Box<Self>) -> Result<(), SinkError> {
-        self.check_is_intact()?;
         self.file.sync_all()?;
+        self.check_content()?;
+        self.check_is_in_place()?;
         let Some(path) = &self.path else { return Ok(()) };
-        if !path.try_exists()? {
-            fs::rename(self.part.path(), path)?;
-        }
+        fs::rename(self.part.path(), path)?;
         File::open(&self.folder.path)?.sync_all()?;
         Ok(())
     }
@@ -191,7 +238,10 @@ impl Drop for TemporaryFile {
     }
 }
 
-/// Sends a database from a file, which must not change any more: otherwise the transfer fails. It may be renamed or deleted.
+/// Sends a database from a file, which must not change any more. It may be renamed or deleted.
+///
+/// A transfer [reads the file twice](SnapshotSource::tag), and fails if the reads differ, so the receiver never gets a mix of two
+/// versions. A change before the first read is noticed only by the file's size and modification time.
 #[derive(Debug)]
 pub struct FileSource {
     file: File,
@@ -211,7 +261,7 @@ impl FileSource {
         if !meta.is_file() {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, "a snapshot is sent from a file"));
         }
-        // Any change to the file changes one of these values.
+        // These values miss a write through a memory map. The checksum of the transfer finds that.
         let marks = [meta.dev(), meta.ino(), meta.size(), meta.mtime() as u64, meta.mtime_nsec() as u64];
         let changed = [meta.ctime() as u64, meta.ctime_nsec() as u64];
         let tag = marks.iter().chain(&changed).flat_map(|mark| mark.to_be_bytes()).collect();
@@ -292,27 +342,36 @@ mod tests {
     }
 
     #[test]
-    fn a_part_that_was_cut_or_deleted_takes_nothing_more() {
+    fn a_part_that_was_cut_deleted_moved_or_replaced_takes_nothing_more() {
         let scratch = Scratch::new();
         let folder = scratch.open();
-        let damages: [fn(&Path) -> io::Result<()>; 2] =
-            [|path| fs::write(path, "D"), |path| fs::remove_file(path)];
+        let damages: [fn(&Path) -> io::Result<()>; 4] = [
+            |path| fs::write(path, "D"),
+            |path| fs::remove_file(path),
+            |path| fs::rename(path, path.with_extension("moved")),
+            |path| fs::rename(path, path.with_extension("moved")).and_then(|()| fs::write(path, "DATA")),
+        ];
         for damage in damages {
             let file = Arc::new(folder.name_file());
             let mut sink = Box::new(folder.sink_of_file(Arc::clone(&file), 8).expect("a sink"));
             sink.write(b"DATA").expect("written");
             damage(file.path()).expect("a file");
-            assert!(sink.write(b"BASE").is_err() && sink.commit().is_err());
+            assert_eq!((sink.write(b"BASE"), sink.commit()), (Err(changed_part()), Err(changed_part())));
         }
     }
 
     #[test]
-    fn a_database_that_is_there_stays_and_is_success() {
+    fn a_database_replaces_an_older_file_of_its_index_only_once_it_is_whole() {
         let scratch = Scratch::new();
         let folder = scratch.open();
         save(&folder, 7, b"first");
-        save(&folder, 7, b"second");
+        let mut overwritten = Box::new(folder.sink(7).expect("a sink"));
+        overwritten.write(b"second").expect("written");
+        fs::write(overwritten.part.path(), "SECOND").expect("written");
+        assert_eq!(overwritten.commit(), Err(changed_part()));
         assert_eq!(fs::read(folder.file(7)).expect("there"), b"first");
+        save(&folder, 7, b"third");
+        assert_eq!(fs::read(folder.file(7)).expect("there"), b"third");
         assert_eq!(scratch.names().len(), 1);
     }
 

@@ -7,18 +7,20 @@ use std::io;
 
 use thiserror::Error;
 
+mod chunks;
 #[cfg(feature = "io")]
 mod files;
 mod memory;
 
+pub use chunks::ChunkSource;
 #[cfg(feature = "io")]
 pub(crate) use files::TemporaryFile;
 #[cfg(feature = "io")]
 pub use files::{FileSink, FileSource, SnapshotFolder};
-pub use memory::{ChunkSource, MemorySource};
+pub use memory::MemorySource;
 
 /// A database to send with a snapshot, or the file of an engine. [`FileSource`](crate::FileSource) sends a file,
-/// [`MemorySource`] bytes in memory, and [`ChunkSource`] what is made while it is sent.
+/// [`MemorySource`] bytes in memory, and [`ChunkSource`] what is written while it is sent.
 ///
 /// `read_at` is called on helper threads and may block. The other methods are called on the thread that
 /// sends the snapshot. The source is dropped when the transfer has ended.
@@ -41,7 +43,10 @@ pub trait SnapshotSource: Send + 'static {
 
     /// Returns a tag that identifies the content: sources with the same tag must hold the same bytes. It allows an
     /// interrupted transfer to resume when the application sends the same snapshot again, if the receiver is
-    /// raftring too. Without a tag the transfer starts from the beginning.
+    /// raftring too.
+    ///
+    /// A source with a tag is read twice: first for the checksum of all its bytes, and then to send them. The transfer fails if the
+    /// two reads differ. A source without a tag is read once, in order, so a change goes unnoticed and its transfer never resumes.
     fn tag(&self) -> Option<Vec<u8>> {
         None
     }
@@ -51,6 +56,9 @@ pub trait SnapshotSource: Send + 'static {
 ///
 /// Methods are called on helper threads and may block. A sink that is dropped without [`SnapshotSink::commit`] must
 /// remove what it has written.
+///
+/// The transport checks only the bytes that it passes to [`SnapshotSink::write`]. A sink may wait for minutes until its transfer
+/// resumes, and `commit` must fail if it has lost or changed any bytes.
 pub trait SnapshotSink: Send + 'static {
     /// Writes the next bytes, in order.
     ///

@@ -9,6 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::buf::Pool;
+use crate::proto::snapshot::{Checksum, Hasher};
 use crate::runtime::cancel_scope::CancelScope;
 use crate::runtime::core::Core;
 use crate::runtime::helpers::Helpers;
@@ -72,29 +73,48 @@ pub(crate) struct ReadAhead<'a> {
     source: &'a HeldSource,
     pool: Pool,
     offset: u64,
-    next: Receiver<io::Result<Bytes>>,
+    /// The checksum of the blocks that were returned.
+    checksum: Checksum,
+    next: Receiver<io::Result<(Bytes, Hasher)>>,
 }
 
 impl<'a> ReadAhead<'a> {
     pub(crate) fn start(source: &'a HeldSource, pool: &Pool, offset: u64) -> Self {
-        Self { source, pool: pool.clone(), offset, next: read_block(source, pool, offset) }
+        let hasher = Hasher::default();
+        let checksum = hasher.checksum();
+        Self { source, pool: pool.clone(), offset, checksum, next: read_block(source, pool, offset, hasher) }
     }
 
     /// Returns the next block, or `None` at the end.
     pub(crate) async fn next(&mut self) -> io::Result<Option<Bytes>> {
         let panicked = || Err(io::Error::other("the source panicked, or no helper thread could be started"));
-        let block = self.next.receive().await.unwrap_or_else(panicked)?;
+        let (block, hasher) = self.next.receive().await.unwrap_or_else(panicked)?;
         if block.is_empty() {
             return Ok(None);
         }
         self.offset += block.len() as u64;
-        self.next = read_block(self.source, &self.pool, self.offset);
+        self.checksum = hasher.checksum();
+        self.next = read_block(self.source, &self.pool, self.offset, hasher);
         Ok(Some(block))
+    }
+
+    /// Where the next block begins.
+    pub(crate) const fn offset(&self) -> u64 {
+        self.offset
+    }
+
+    pub(crate) const fn checksum(&self) -> Checksum {
+        self.checksum
     }
 }
 
-/// Begins to read one block, full unless the source ends.
-fn read_block(source: &HeldSource, pool: &Pool, offset: u64) -> Receiver<io::Result<Bytes>> {
+/// Begins to read and hash one block, full unless the source ends.
+fn read_block(
+    source: &HeldSource,
+    pool: &Pool,
+    offset: u64,
+    mut hasher: Hasher,
+) -> Receiver<io::Result<(Bytes, Hasher)>> {
     let pool = pool.clone();
     source.call(move |source| {
         let (mut block, mut filled) = (pool.take_large(READ_BYTES, READ_BYTES..=READ_BYTES), 0);
@@ -109,7 +129,8 @@ fn read_block(source: &HeldSource, pool: &Pool, offset: u64) -> Receiver<io::Res
                 Err(error) => return Err(error),
             }
         }
-        Ok(block.seal().slice(..filled))
+        hasher.update(&block[..filled]);
+        Ok((block.seal().slice(..filled), hasher))
     })
 }
 

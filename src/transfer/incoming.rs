@@ -8,7 +8,7 @@ use std::time::Instant;
 use super::OwnedFile;
 use super::files::HeldSink;
 use crate::id::MemberId;
-use crate::proto::snapshot::SnapshotIdentity;
+use crate::proto::snapshot::{Hasher, SnapshotIdentity};
 use crate::sync::Mutex;
 
 /// The number of parts that are kept. Each holds a file and its sink.
@@ -46,8 +46,11 @@ pub(crate) struct PartialSnapshot {
     pub(crate) from: MemberId,
     pub(crate) index: u64,
     pub(crate) term: u64,
+    /// The result of `Checksum::identify_part`.
     pub(crate) identity: SnapshotIdentity,
     pub(crate) sink: HeldSink,
+    /// Has hashed the bytes of the part.
+    pub(crate) hasher: Hasher,
     /// What the sink writes, if this is the file of an engine.
     pub(crate) file: Option<OwnedFile>,
     pub(crate) bytes: u64,

@@ -16,6 +16,7 @@ mod files;
 mod handle;
 mod incoming;
 mod received;
+mod retries;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -27,6 +28,7 @@ pub use incoming::SnapshotProgress;
 pub(crate) use incoming::{Incoming, PartialSnapshot, Receiving};
 pub(crate) use received::OwnedFile;
 pub use received::ReceivedFile;
+pub(crate) use retries::Retries;
 
 use crate::id::MemberId;
 use crate::proto::limiter::{NoSlot, Slots};

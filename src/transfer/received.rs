@@ -21,7 +21,8 @@ impl OwnedFile {
     }
 }
 
-/// A file that a peer has sent with [`Peers::send_file`](crate::Peers::send_file). It is whole, checked and synced.
+/// A file that a peer has sent with [`Peers::send_file`](crate::Peers::send_file). It is whole and synced, and has passed
+/// [the checks](crate::manual::files#checks).
 ///
 /// Read it, or rename it to keep it, and then call [`ReceivedFile::confirm`]. If this is dropped instead, the sender gets
 /// [`FileRefusal::Declined`](crate::errors::FileRefusal::Declined). Either way, a file that is still at its path is removed.

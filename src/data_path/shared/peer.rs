@@ -26,7 +26,6 @@ use crate::proto::peer_url::{PeerUrl, PeerUrls};
 use crate::proto::picker::Picker;
 use crate::proto::pipeline::POSTS_IN_FLIGHT_MAX;
 use crate::proto::probe::ProbeStats;
-use crate::proto::snapshot::SnapshotIdentity;
 use crate::proto::status::Status;
 use crate::proto::stream::StreamWriterConfig;
 use crate::raftpb::{ClassCounts, Message, MessageClass};
@@ -34,6 +33,7 @@ use crate::rules::Rule;
 use crate::runtime::clock;
 use crate::runtime::message::{CoreMessage, CoreShared, Dirty};
 use crate::sync::{Mutex, QueueLimits, SendQueue};
+use crate::transfer::Retries;
 
 /// The role of another member, as seen from this member.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -86,8 +86,7 @@ pub(crate) struct PeerShared {
     /// The member's part of etcd's leader statistics, removed with the peer.
     pub(crate) follower_stats: Arc<Follower>,
     pub(crate) awaited: Arc<Connected>,
-    /// The snapshot whose transfer was interrupted last: the member may have kept the part that it received.
-    pub(crate) cut_snapshot: Arc<Mutex<Option<SnapshotIdentity>>>,
+    pub(crate) snapshot_retries: Arc<Mutex<Retries>>,
 }
 
 impl Drop for PeerShared {
@@ -176,7 +175,7 @@ impl PeerShared {
             metrics: meters.peer,
             follower_stats,
             awaited: former.map_or_else(Arc::default, |former| Arc::clone(&former.awaited)),
-            cut_snapshot: former.map_or_else(Arc::default, |former| Arc::clone(&former.cut_snapshot)),
+            snapshot_retries: former.map_or_else(Arc::default, |former| Arc::clone(&former.snapshot_retries)),
         }
     }
 

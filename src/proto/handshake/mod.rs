@@ -10,6 +10,8 @@
 
 mod accept;
 mod endpoint;
+#[cfg(feature = "io")]
+pub(super) mod extra_header;
 mod judge;
 mod refusal;
 mod request;

@@ -2,6 +2,7 @@
 //! [the link protocol](crate::manual::link).
 
 use super::Identity;
+use super::extra_header::{add_header, header_of};
 use crate::id::MemberId;
 use crate::proto::http::head::{HeadWriter, RequestHead, WholeHead, name};
 use crate::proto::peer_url::PeerUrl;
@@ -10,22 +11,12 @@ const NAME: &str = "X-Raftring-Start";
 
 /// Adds the header to the complete head of a request or a response, which no body follows yet.
 pub(crate) fn add_start(head: &mut Vec<u8>, start: u64) {
-    debug_assert!(head.ends_with(b"\r\n\r\n"), "the head ends with its empty line");
-    head.truncate(head.len() - "\r\n".len());
-    head.extend_from_slice(format!("{NAME}: {start:016x}\r\n\r\n").as_bytes());
+    add_header(head, NAME, format_args!("{start:016x}"));
 }
 
 /// Returns `None` for the heads of etcd and of earlier releases.
 pub(crate) fn start_of(head: WholeHead<'_>) -> Option<u64> {
-    u64::from_str_radix(field_of(head.bytes(), NAME)?, 16).ok()
-}
-
-/// The value of the first field with this name, for the rare fields that a parsed head leaves out.
-fn field_of<'a>(head: &'a [u8], wanted: &str) -> Option<&'a str> {
-    head.split(|byte| *byte == b'\n').find_map(|line| {
-        let (name, value) = std::str::from_utf8(line).ok()?.split_once(':')?;
-        name.eq_ignore_ascii_case(wanted).then_some(value.trim())
-    })
+    u64::from_str_radix(header_of(head, NAME)?, 16).ok()
 }
 
 /// The complete request of a probe that asks which process of member `to` listens at `url`.

@@ -40,7 +40,7 @@ pub enum FileRefusal {
     /// The receiver has as many transfers as it may, or an earlier one of this sender.
     #[error("the receiver is busy with other files: try again later")]
     Busy,
-    /// A checksum does not match.
+    /// A checksum does not match: the network has damaged the file, or the source has changed during a transfer that resumed.
     #[error("the file was damaged on its way: send it again, and check the network if that recurs")]
     Damaged,
     /// The receiver's engine has dropped the file, or has stopped.

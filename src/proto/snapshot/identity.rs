@@ -3,10 +3,10 @@
 //!
 //! ```text
 //!   sender                                                        receiver
-//!   POST /raft/snapshot     X-Raftring-Snapshot: <identity>  ──▶  interrupted: keeps what it received
-//!   GET /raft/snapshot/partial     X-Raftring-Snapshot: ...  ──▶  204, X-Raftring-Snapshot-Offset: n
-//!   POST /raft/snapshot     both headers; the envelope, then      continues if it has exactly n bytes,
-//!     the database from byte n on                            ──▶  otherwise returns 409 and deletes them
+//!   POST /raft/snapshot            identity and checksum     ──▶  interrupted: keeps what it received
+//!   GET /raft/snapshot/partial     the identity of the part  ──▶  204, X-Raftring-Snapshot-Offset: n
+//!   POST /raft/snapshot            also the offset; the           continues if it has exactly n bytes,
+//!     envelope, then the database from byte n on             ──▶  otherwise returns 409 and deletes them
 //! ```
 
 use std::fmt;
@@ -17,7 +17,6 @@ use sha1_smol::Sha1;
 const TAG_BYTES: usize = 20;
 
 /// Identity of a snapshot: the size of its database, and a hash of its message and the source's tag.
-/// Snapshots with the same identity have the same contents.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub struct SnapshotIdentity {
     size: u64,

@@ -10,8 +10,9 @@ use crate::proto::limiter::Bucket;
 const RATE_BYTES_MIN: u64 = 1 << 10;
 
 /// Rate for estimating how long the receiver needs from the last byte to its response, in addition to the
-/// stall timeout. etcd fsyncs the whole file in that time, at 8 MiB/s on a slow disk.
-const SYNC_BYTES_PER_SECOND: u64 = 8 << 20;
+/// stall timeout. It allows two passes over the file at 8 MiB/s on a slow disk: raftring reads the file back, and
+/// then an engine restores it. etcd fsyncs the whole file in that time.
+const ANSWER_BYTES_PER_SECOND: u64 = 4 << 20;
 
 /// Monitors the progress of one transfer. When `RATE_BYTES_MIN * timeout` bytes were transferred, a new
 /// window begins; a window that expires aborts the transfer.
@@ -53,7 +54,7 @@ impl Stall {
 
 /// How long to wait for the response to a snapshot with a database of `bytes`.
 pub(crate) fn answer_timeout(stall_timeout: Duration, bytes: u64) -> Duration {
-    stall_timeout + Duration::from_secs(bytes / SYNC_BYTES_PER_SECOND)
+    stall_timeout + Duration::from_secs(bytes / ANSWER_BYTES_PER_SECOND)
 }
 
 /// The time for which unused capacity accumulates: enough to make up for a late wake-up.
@@ -142,7 +143,7 @@ mod tests {
     #[test]
     fn the_answer_to_a_large_file_may_take_longer() {
         assert_eq!(answer_timeout(TIMEOUT, 1 << 20), TIMEOUT);
-        assert_eq!(answer_timeout(TIMEOUT, 8 << 30), TIMEOUT + Duration::from_secs(1024));
+        assert_eq!(answer_timeout(TIMEOUT, 8 << 30), TIMEOUT + Duration::from_secs(2048));
     }
 
     const MS: Duration = Duration::from_millis(1);

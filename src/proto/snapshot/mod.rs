@@ -11,6 +11,8 @@
 //! The length of the body is not declared, so the end of the body is the end of the database. A failed upload
 //! must therefore not end its body, and a receiver accepts only an explicit end.
 
+#[cfg(feature = "io")]
+mod checksum;
 mod compressed;
 mod file;
 mod identity;
@@ -20,6 +22,8 @@ mod send;
 mod sink_failure;
 
 pub use super::limiter::NoSlot;
+#[cfg(feature = "io")]
+pub(crate) use checksum::{Checksum, Hasher};
 #[cfg(feature = "io")]
 pub(crate) use compressed::SnapshotCompressor;
 #[cfg(feature = "io")]

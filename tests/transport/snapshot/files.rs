@@ -9,11 +9,12 @@ use raftring::errors::FileRefusal;
 use raftring::snapshots::{ChunkSource, FileSource, MemorySource, ReceivedFile, SnapshotFolder};
 use raftring::{
     Bytes, Config, Cores, CoresConfig, Engine, Input, Inputs, Listen, MemberId, Peers, Priority, SinkFailure,
-    SnapshotError, SnapshotHandle, SnapshotSource, StartError, Transport,
+    SnapshotError, SnapshotHandle, StartError, Transport,
 };
 use raftring_testkit::{PATIENCE, mode, wait_until};
 use tempfile::TempDir;
 
+use super::changes::{DAMAGES, part_in};
 use super::resume::Proxy;
 use crate::common::{CLUSTER, disable_timeouts};
 
@@ -86,9 +87,11 @@ fn content(size: usize) -> Bytes {
     (0..size as u32).map(|at| (at.wrapping_mul(0x9e37_79b9) >> 24) as u8).collect()
 }
 
-fn in_chunks(mut bytes: Bytes) -> impl SnapshotSource {
-    let next = move || (!bytes.is_empty()).then(|| Ok(bytes.split_to(bytes.len().min(70_001))));
-    ChunkSource::new([Ok(Bytes::new())].into_iter().chain(std::iter::from_fn(next)))
+fn in_chunks(bytes: Bytes) -> ChunkSource {
+    ChunkSource::new(move |file| {
+        let (start, rest) = bytes.split_at(bytes.len() / 2);
+        start.chunks(70_001).chain([&[][..], rest]).try_for_each(|chunk| file.write_all(chunk))
+    })
 }
 
 #[test]
@@ -216,20 +219,39 @@ fn a_file_that_is_dropped_or_waits_at_a_stop_is_declined() {
 }
 
 #[test]
-fn a_source_that_fails_or_changes_delivers_nothing() {
-    let [one, two] = pair(|config| config.snapshot_resume_time = Duration::ZERO);
-    let failing = [Ok(content(1 << 20)), Err(io::ErrorKind::Interrupted.into()), Ok(content(1))];
-    let failed = outcome(&one.peers.send_file(2, "", ChunkSource::new(failing.into_iter())));
-    assert!(matches!(failed, Err(SnapshotError::Source(_))), "{failed:?}");
-    wait_until("the receiver has noticed", || two.peers.transport().receiving_snapshots().is_empty());
+fn a_producer_that_fails_halfway_delivers_nothing() {
+    let failures: [(fn() -> io::Result<()>, &str); 3] = [
+        (|| Err(io::Error::other("the database fails")), "the database fails"),
+        (|| Err(io::ErrorKind::Interrupted.into()), "operation interrupted"),
+        (|| panic!("planted"), "the producer has panicked"),
+    ];
+    for (fail, text) in failures {
+        let [one, two] = pair(|_| ());
+        let (go_on, has_begun) = channel();
+        let source = ChunkSource::new(move |file| {
+            file.write_all(&vec![7; 1 << 20])?;
+            has_begun.recv().map_err(io::Error::other)?;
+            fail()?;
+            file.write_all(b"the rest")
+        });
+        let handle = one.peers.send_file(2, "", source);
+        wait_until("the file has begun", || two.files() == 1);
+        go_on.send(()).expect("the producer waits");
+        assert_eq!(outcome(&handle), Err(SnapshotError::Source(text.to_owned())));
+        two.wait_until_empty();
+    }
+}
 
+#[test]
+fn a_file_that_has_changed_since_it_was_opened_delivers_nothing() {
+    let [one, two] = pair(|_| ());
     let path = one.folder.path().join("state");
     fs::write(&path, "before").expect("it is written");
     fs::File::open(&path).and_then(|file| file.set_modified(SystemTime::UNIX_EPOCH)).expect("a file");
     let source = FileSource::open(&path).expect("a file");
     fs::write(&path, "after!").expect("it is written");
     let changed = outcome(&one.peers.send_file(2, "", source));
-    assert!(changed.is_err(), "the receiver may still be busy with the first");
+    assert!(matches!(changed, Err(SnapshotError::Source(_))), "{changed:?}");
     two.wait_until_empty();
 }
 
@@ -253,6 +275,33 @@ fn a_file_resumes_after_its_connection_has_broken() {
     file.confirm();
     assert_eq!(outcome(&handle), Ok(()));
     two.wait_until_empty();
+}
+
+#[test]
+fn a_file_whose_part_was_damaged_is_not_delivered() {
+    for damage in DAMAGES {
+        let [one, two] = pair(|_| ());
+        let proxy = Proxy::to(two.peers.local_addrs()[0]);
+        one.peers.add_peer(2, [format!("http://{}", proxy.address)]).expect("a valid URL");
+        let source = MemorySource::new(vec![7; 3 << 20]);
+        proxy.cut_after(2 << 20);
+        assert!(outcome(&one.peers.send_file(2, "", source.clone())).is_err());
+        wait_until("the part waits", || {
+            two.files() == 1 && two.peers.transport().receiving_snapshots().is_empty()
+        });
+        let part = part_in(two.folder.path());
+        damage(&part).expect("a file");
+
+        // The engine takes no input, so a file that was delivered would get no outcome.
+        one.peers.add_peer(2, [format!("http://{}", two.peers.local_addrs()[0])]).expect("a valid URL");
+        let failure =
+            outcome(&one.peers.send_file(2, "", source)).expect_err("the part is damaged").sink_failure();
+        assert!(
+            matches!(&failure, Some(SinkFailure::Write(text)) if text.contains("another program")),
+            "{failure:?}"
+        );
+        wait_until("the part is removed", || !part.exists());
+    }
 }
 
 #[test]
@@ -286,11 +335,13 @@ fn the_parts_of_dead_transfers_make_room_for_a_new_file() {
 #[test]
 fn a_removal_at_the_receiver_ends_a_transfer() {
     let [one, two] = pair(|config| config.snapshot_bytes_max = u64::MAX);
-    let slowly = || {
-        std::thread::sleep(Duration::from_millis(1));
-        Ok(vec![0; 16 << 10])
-    };
-    let handle = one.peers.send_file(2, "", ChunkSource::new(std::iter::repeat_with(slowly)));
+    let endless = ChunkSource::new(|file| {
+        loop {
+            std::thread::sleep(Duration::from_millis(1));
+            file.write_all(&[0; 16 << 10])?;
+        }
+    });
+    let handle = one.peers.send_file(2, "", endless);
     wait_until("the file has begun", || two.files() == 1);
     two.peers.remove_peer(1);
     assert_eq!(outcome(&handle), Err(SnapshotError::MemberRemoved));

@@ -187,7 +187,7 @@ pub(crate) struct Bits {
     pub(crate) read: Arc<AtomicU64>,
     /// That of the thread that has read last.
     pub(crate) nice: Arc<AtomicI32>,
-    /// Reads beyond this offset block until `release` is set.
+    /// Reads beyond this offset block until `release` is set, except those for the checksum of a source with a tag.
     pub(crate) waits_at: u64,
     pub(crate) release: Arc<AtomicBool>,
 }
@@ -228,7 +228,9 @@ impl SnapshotSource for Bits {
     }
 
     fn read_at(&mut self, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
-        if offset + buffer.len() as u64 > self.waits_at {
+        let is_sending = self.tag.is_none()
+            || (self.read.load(Ordering::SeqCst) >= self.declared && offset < self.declared);
+        if is_sending && offset + buffer.len() as u64 > self.waits_at {
             wait_for(&self.release);
         }
         self.nice.store(nice(), Ordering::SeqCst);

@@ -61,7 +61,7 @@ fn forward(mut client: TcpStream, mut server: TcpStream, cut_after: u64, forward
 }
 
 /// Member 1 reaches member 2 through the proxy.
-fn behind_a_proxy(resume_time: Duration) -> (Two, Proxy) {
+pub(super) fn behind_a_proxy(resume_time: Duration) -> (Two, Proxy) {
     let two = Two::start_with(&CoresConfig::default(), |config| config.snapshot_resume_time = resume_time);
     let proxy = Proxy::to(two.two.address());
     two.one.transport().update_peer(2, [two.two.url_by(proxy.address)]).expect("a valid URL");
@@ -83,7 +83,7 @@ fn cut_once(two: &Two, proxy: &Proxy, bits: &Bits) {
     proxy.forwarded.store(0, Ordering::SeqCst);
 }
 
-fn offset_of_second(two: &Two) -> u64 {
+pub(super) fn offset_of_second(two: &Two) -> u64 {
     let offsets: Vec<_> = two
         .receiver
         .events()
@@ -110,7 +110,11 @@ fn an_interrupted_snapshot_resumes_where_it_stopped() {
     assert!(offset > CUT / 2, "{offset}");
     let (forwarded, read) = (proxy.forwarded.load(Ordering::SeqCst), bits.read.load(Ordering::SeqCst));
     assert!(forwarded < LEN as u64 - offset + (1 << 20), "{forwarded} bytes were sent the second time");
-    assert!(read <= LEN as u64 - offset, "and {read} read");
+    assert_eq!(
+        read,
+        LEN as u64 + (LEN as u64 - offset),
+        "all is read for the checksum, and the rest to send it"
+    );
     two.assert_over(1, &[SnapshotStatus::Failure, SnapshotStatus::Finish]);
 }
 

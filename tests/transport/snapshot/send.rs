@@ -77,6 +77,15 @@ fn a_snapshot_can_be_sent_from_a_file_and_sent_twice() {
     two.assert_over(2, &[SnapshotStatus::Finish; 3]);
 }
 
+#[test]
+fn a_snapshot_replaces_an_older_file_of_its_index() {
+    let two = Two::start();
+    std::fs::write(two.receiver.folder.file(1), "of a former cluster").expect("it is written");
+    let bits = Bits::new(1000);
+    assert_eq!(two.send(1, bits.clone()).wait(PATIENCE), Some(Ok(())));
+    two.assert_arrived(1, &bits.bytes);
+}
+
 /// `TestSnapshotSend`: reader error, reader shorter than declared, reader longer than declared.
 #[test]
 fn a_source_that_fails_or_declares_a_wrong_size_leaves_no_file() {
