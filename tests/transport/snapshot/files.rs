@@ -220,7 +220,8 @@ fn a_file_that_is_dropped_or_waits_at_a_stop_is_declined() {
 
 #[test]
 fn a_producer_that_fails_halfway_delivers_nothing() {
-    let failures: [(fn() -> io::Result<()>, &str); 3] = [
+    type Fail = fn() -> io::Result<()>;
+    let failures: [(Fail, &str); 3] = [
         (|| Err(io::Error::other("the database fails")), "the database fails"),
         (|| Err(io::ErrorKind::Interrupted.into()), "operation interrupted"),
         (|| panic!("planted"), "the producer has panicked"),
