@@ -12,30 +12,12 @@
 # The exit status is 0 if all runs pass, and 77 if this machine cannot run them.
 set -euo pipefail
 
-here=$(dirname "$(realpath "$0")")
-target=$(realpath -m "${CARGO_TARGET_DIR:-$here/../../target}")
-output=$target/faults
-PATH=$PATH:/usr/sbin:/sbin
-
-missing() {
-    echo "member/faults/run.sh needs $1" >&2
-    exit 77
-}
-
-need() {
-    command -v "$1" >/dev/null || missing "$1 (Debian: apt-get install $2)"
-}
-
-[ "$(id -u)" = 0 ] || missing "root, to create network namespaces"
-need ip iproute2
+# shellcheck source=member/faults/prepare.sh
+. "$(dirname "$(realpath "$0")")/prepare.sh"
 need tc iproute2
 need ss iproute2
-need nft nftables
 cc -std=c23 -E - </dev/null >/dev/null 2>&1 || missing "a compiler for C23, such as GCC 16"
-go list -C "$here/judge" iter >/dev/null 2>&1 || missing "Go 1.27"
-unshare --net --mount --pid --fork --mount-proc true 2>/dev/null || missing "the permission to create namespaces"
-unshare --net sh -c 'ip link add v0 type veth peer name v1 && tc qdisc add dev v0 root tbf rate 1mbit burst 16k limit 16k &&
-    nft add table faults' 2>/dev/null || missing "a kernel with veth, tbf and nftables"
+unshare --net tc qdisc add dev lo root tbf rate 1mbit burst 16k limit 16k 2>/dev/null || missing "a kernel with tbf"
 
 build() {
     cargo build --quiet --locked --manifest-path "$here/../../Cargo.toml" --target-dir "$target" \
@@ -51,17 +33,12 @@ else
     build --example without_io_uring
     built=$target/debug
 fi
-mkdir -p "$output"
 cp --remove-destination "$built/raftring-faults-server" "$output/server"
 cc -std=c23 -O -Wall -shared -fPIC -o "$output/disk.so" "$here/disk.c"
-cd "$here/judge"
-export CGO_ENABLED=0
-go build -o "$output/judge" .
+go build -C "$here/judge" -o "$output/judge" .
 
 if [[ $* = ci || $* = all ]]; then
-    "$(go env GOROOT)/bin/gofmt" -d . | (! grep .)
-    go vet .
-    go test .
+    test_judges
     # With `all`, the seeds of each kind of member have every family of faults and every operation between them.
     shards=(1 9 12) spread=(296 880)
     [ "$*" = all ] || shards=(9) spread=(296)

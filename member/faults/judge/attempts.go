@@ -2,7 +2,11 @@
 
 package main
 
-import "time"
+import (
+	"time"
+
+	"judge/rig"
+)
 
 const (
 	// A longer time between two responses of a member is a stall.
@@ -14,15 +18,15 @@ const (
 // conclude makes attempts until one is conclusive, and returns their number. An attempt returns what was wrong, or "",
 // and whether it has seen a valid cause of that. One wrong attempt without such a cause fails the run.
 func (c *cluster) conclude(attempt func() (wrong string, isExplained bool)) (attempts int) {
-	c.await("a conclusive attempt", func() bool {
+	c.Await("a conclusive attempt", func() bool {
 		attempts++
 		switch wrong, isExplained := attempt(); {
 		case wrong == "":
 		case isExplained:
-			c.logf("INCONCLUSIVE %s", wrong)
+			c.Logf("INCONCLUSIVE %s", wrong)
 			return false
 		default:
-			c.fail("%s", wrong)
+			c.Fail("%s", wrong)
 		}
 		return true
 	})
@@ -35,22 +39,22 @@ func (c *cluster) watchStalls() (stop func() time.Duration) {
 	var largest time.Duration
 	watching, watchers := true, len(c.current())
 	for _, m := range c.current() {
-		last, sum := c.now(), time.Duration(0)
-		c.spawn(func() {
+		last, sum := c.Now(), time.Duration(0)
+		c.Spawn(func() {
 			for watching {
-				c.sleep(pollInterval)
+				c.Sleep(rig.PollInterval)
 				m.call("ping", readLimit)
-				if gap := c.now() - last; gap > responseGapMax {
+				if gap := c.Now() - last; gap > responseGapMax {
 					sum += gap
 				}
-				last, largest = c.now(), max(largest, sum)
+				last, largest = c.Now(), max(largest, sum)
 			}
 			watchers--
 		})
 	}
 	return func() time.Duration {
 		for watching = false; watchers > 0; {
-			c.sleep(pollInterval)
+			c.Sleep(rig.PollInterval)
 		}
 		return largest
 	}

@@ -9,6 +9,9 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"judge/history"
+	"judge/rig"
 )
 
 // The time in which a run that has failed tries to read a final state.
@@ -20,14 +23,14 @@ const probeInterval = 150 * time.Millisecond
 // awaitRecovery waits until every member has served a read and a write and names the right voters and replicas, and
 // until removed members have exited and spread replicas are in place. While the clients rest, it makes no write either.
 func (c *cluster) awaitRecovery() time.Duration {
-	began, waiting := c.now(), true
+	began, waiting := c.Now(), true
 	// Why each member does not count as recovered.
 	obstacles := map[*member]string{}
 	for _, m := range c.current() {
 		obstacles[m] = "has not responded"
 		served := map[int]bool{}
-		c.spawn(func() {
-			for ; waiting && m.current && obstacles[m] != ""; c.sleep(probeInterval) {
+		c.Spawn(func() {
+			for ; waiting && m.current && obstacles[m] != ""; c.Sleep(probeInterval) {
 				obstacles[m] = m.probe(served)
 			}
 		})
@@ -47,24 +50,24 @@ func (c *cluster) awaitRecovery() time.Duration {
 		}
 		return reasons
 	}
-	if c.poll(func() bool { return len(pending()) == 0 }) {
+	if c.Poll(func() bool { return len(pending()) == 0 }) {
 		c.bootstrapped = true
-		c.logf("RECOVERED after %v", c.now()-began)
-	} else if !c.failed() {
-		c.fail("not available %v after the faults have healed: %s", *patience, strings.Join(pending(), "; "))
+		c.Logf("RECOVERED after %v", c.Now()-began)
+	} else if !c.Failed() {
+		c.Fail("not available %v after the faults have healed: %s", *rig.Patience, strings.Join(pending(), "; "))
 	}
 	waiting = false
-	if c.isSpread && !c.failed() {
+	if c.isSpread && !c.Failed() {
 		c.awaitPlacement()
 	}
-	return c.now() - began
+	return c.Now() - began
 }
 
 // probe returns why the member does not serve, or "".
 func (m *member) probe(servedShards map[int]bool) string {
 	c := m.cluster
 	// An injection that has waited in a socket may have overtaken its own heal.
-	if m.call("heal", readLimit).outcome != ok {
+	if m.call("heal", readLimit).outcome != history.OK {
 		return "accepts no clients"
 	}
 	if !m.get(randomList()) {
@@ -102,7 +105,7 @@ func (c *cluster) awaitLeader() (leader *member, term int) {
 		}
 		return leader != nil
 	}
-	if c.failed() || !c.await("a leader that all members name", agree) {
+	if c.Failed() || !c.Await("a leader that all members name", agree) {
 		return nil, 0
 	}
 	return leader, term
@@ -110,42 +113,42 @@ func (c *cluster) awaitLeader() (leader *member, term int) {
 
 // finalState checks that all members have the same state, and returns it. If the run has failed, it returns the state
 // of any member that still serves reads, or nil.
-func (c *cluster) finalState() (final *dump) {
+func (c *cluster) finalState() (final *history.Dump) {
 	// Writes with an unknown outcome may still be applied, so members are compared at equal indexes.
-	c.await("equal final states", func() bool {
+	c.Await("equal final states", func() bool {
 		final = nil
 		for _, m := range c.current() {
 			next := m.dump()
-			if next == nil || final != nil && !slices.Equal(next.indexes(), final.indexes()) {
+			if next == nil || final != nil && !slices.Equal(indexesOf(next), indexesOf(final)) {
 				return false
 			}
-			if final != nil && !maps.EqualFunc(next.lists, final.lists, slices.Equal) {
-				c.fail("m%d and %v have different states at the indexes %v", final.member, m, next.indexes())
+			if final != nil && !maps.EqualFunc(next.Lists, final.Lists, slices.Equal) {
+				c.Fail("m%d and %v have different states at the indexes %v", final.Member, m, indexesOf(next))
 			}
 			final = next
 		}
 		return true
 	})
-	for deadline := c.now() + lastReadLimit; final == nil && c.now() < deadline; c.sleep(pollInterval) {
+	for deadline := c.Now() + lastReadLimit; final == nil && c.Now() < deadline; c.Sleep(rig.PollInterval) {
 		final = c.randomMember().dump()
 	}
 	return final
 }
 
-func (m *member) dump() *dump {
-	d := &dump{member: m.number, called: m.cluster.now()}
+func (m *member) dump() *history.Dump {
+	d := &history.Dump{Member: m.Number, Called: m.cluster.Now()}
 	r := m.call("dump", writeLimit)
-	if r.outcome != ok {
+	if r.outcome != history.OK {
 		return nil
 	}
-	d.returned, d.lists = m.cluster.now(), m.cluster.parseLists(r.text)
+	d.Returned, d.Lists = m.cluster.Now(), m.cluster.parseLists(r.text)
 	return d
 }
 
-// indexes returns the index of the last write in each shard.
-func (d *dump) indexes() (indexes []int) {
-	for key := summaryKey; d.lists[key] != nil; key-- {
-		indexes = append(indexes, d.lists[key][0])
+// indexesOf returns the index of the last write in each shard.
+func indexesOf(d *history.Dump) (indexes []int) {
+	for key := summaryKey; d.Lists[key] != nil; key-- {
+		indexes = append(indexes, d.Lists[key][0])
 	}
 	return indexes
 }
@@ -154,7 +157,7 @@ func (d *dump) indexes() (indexes []int) {
 func (c *cluster) parseLists(dump string) map[int][]int {
 	lists, states := map[int][]int{}, strings.Split(dump, "\t")
 	if len(states) != c.stateCount() {
-		c.fail("a dump has %d states instead of %d", len(states), c.stateCount())
+		c.Fail("a dump has %d states instead of %d", len(states), c.stateCount())
 	}
 	for shard, state := range states {
 		maps.Copy(lists, c.parseState(shard, state))
@@ -165,12 +168,12 @@ func (c *cluster) parseLists(dump string) map[int][]int {
 // parseState returns the lists of one shard, and checks that it has only its own keys.
 func (c *cluster) parseState(shard int, state string) map[int][]int {
 	lists := map[int][]int{}
-	for numbers := (response{ok, state}).numbers(); len(numbers) > 0; {
+	for numbers := (response{history.OK, state}).numbers(); len(numbers) > 0; {
 		key, length := numbers[0], numbers[1]
 		if key == summaryKey {
 			key -= shard
 		} else if c.shardOf(key) != shard {
-			c.fail("shard %d has key %d, which belongs to shard %d", shard, key, c.shardOf(key))
+			c.Fail("shard %d has key %d, which belongs to shard %d", shard, key, c.shardOf(key))
 		}
 		lists[key], numbers = numbers[2:2+length], numbers[2+length:]
 	}

@@ -10,6 +10,9 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"judge/history"
+	"judge/rig"
 )
 
 // A run restores at most so many backups, apart from those that it takes after the faults.
@@ -33,16 +36,16 @@ type span struct{ called, returned time.Duration }
 func (m *member) backUp() (r response) {
 	c := m.cluster
 	c.backupCalls++
-	b := &backup{member: m.number, path: fmt.Sprint(dataDirectory, "/backup-", c.backupCalls)}
+	b := &backup{member: m.Number, path: fmt.Sprint(rig.DataDirectory, "/backup-", c.backupCalls)}
 	for shard := range c.stateCount() {
-		called := c.now()
-		if r = m.backUpShard(shard, b.path); r.outcome != ok {
+		called := c.Now()
+		if r = m.backUpShard(shard, b.path); r.outcome != history.OK {
 			break
 		}
-		b.calls = append(b.calls, span{called, c.now()})
+		b.calls = append(b.calls, span{called, c.Now()})
 	}
-	c.logf("%s at %v: %v", b.path, m, r)
-	if r.outcome == ok && !c.closed {
+	c.Logf("%s at %v: %v", b.path, m, r)
+	if r.outcome == history.OK && !c.closed {
 		b.lastKey = c.register()
 		c.backups = append(c.backups, b)
 	}
@@ -58,7 +61,7 @@ func (m *member) backUpShard(shard int, path string) response {
 	}
 	others := m.cluster.others(m)
 	for _, i := range rand.Perm(len(others)) {
-		if r = others[i].call(request, writeLimit); r.outcome != refused {
+		if r = others[i].call(request, writeLimit); r.outcome != history.Refused {
 			break
 		}
 	}
@@ -68,14 +71,14 @@ func (m *member) backUpShard(shard int, path string) response {
 // restoreBackups starts a cluster of one from each backup, in a scratch directory, and reads its state.
 func (c *cluster) restoreBackups() (restored []*backup) {
 	for _, b := range c.backups {
-		limit, cancel := context.WithTimeout(context.Background(), *patience)
+		limit, cancel := context.WithTimeout(context.Background(), *rig.Patience)
 		// The router's loopback address is not reachable from the members.
-		restore := exec.CommandContext(limit, "./server", "restore", b.path, b.path+".restored", fmt.Sprint("http://127.0.0.1:", peerPort))
-		restore.Env, restore.Stderr = c.settings, c.log
+		restore := exec.CommandContext(limit, "./server", "restore", b.path, b.path+".restored", fmt.Sprint("http://127.0.0.1:", rig.PeerPort))
+		restore.Env, restore.Stderr = c.settings, c.Log
 		output, err := restore.Output()
 		cancel()
 		if err != nil {
-			c.fail("%s of m%d cannot be restored (%v): %s", b.path, b.member, err, strings.TrimSpace(string(output)))
+			c.Fail("%s of m%d cannot be restored (%v): %s", b.path, b.member, err, strings.TrimSpace(string(output)))
 			continue
 		}
 		b.lists = c.parseLists(string(output))
@@ -85,19 +88,19 @@ func (c *cluster) restoreBackups() (restored []*backup) {
 }
 
 // reads adds the backup to a history. If that is linearizable, the backup has every write that was acknowledged before its call.
-func (b *backup) reads(l layout) (ops []operation) {
+func (b *backup) reads(l layout) (ops []history.Operation) {
 	for key := 1; key <= b.lastKey; key++ {
 		call := b.calls[l.shardOf(key)]
-		read := dump{b.lists, b.member, call.called, call.returned}
-		ops = append(ops, read.asRead(key))
+		read := history.Dump{Lists: b.lists, Member: b.member, Called: call.called, Returned: call.returned}
+		ops = append(ops, read.AsRead(key))
 	}
 	return ops
 }
 
 // precedes reports whether each list of the backup is the beginning of that in a later state. A read shows only its end.
-func (b *backup) precedes(later *dump) bool {
+func (b *backup) precedes(later *history.Dump) bool {
 	for key := 1; key <= listCount; key++ {
-		own, other := b.lists[key], later.lists[key]
+		own, other := b.lists[key], later.Lists[key]
 		if len(own) > len(other) || !slices.Equal(own, other[:len(own)]) {
 			return false
 		}

@@ -8,6 +8,9 @@ import (
 	"fmt"
 	"strings"
 	"time"
+
+	"judge/history"
+	"judge/rig"
 )
 
 // Each case returns a summary for its line of the output.
@@ -42,15 +45,15 @@ func resetHellos(c *cluster) string {
 	if follower == nil {
 		return ""
 	}
-	c.note("reset", "hellos of", follower)
-	var heal heal
+	c.Note("reset", "hellos of", follower)
+	var heal rig.Heal
 	for _, other := range c.others(follower) {
-		heal = c.filterBothWays(resetHello, []*member{follower}, []*member{other})
+		heal = c.FilterBothWays(rig.ResetHello, []*member{follower}, []*member{other})
 	}
-	c.note("kill", follower)
+	c.Note("kill", follower)
 	follower.kill()()
-	c.await("a hello in each direction", c.everyRuleHasMatched)
-	c.sleep(1500 * time.Millisecond)
+	c.Await("a hello in each direction", c.EveryRuleHasMatched)
+	c.Sleep(1500 * time.Millisecond)
 	heal()
 	return fmt.Sprintf("recovery %.1f s", c.awaitRecovery().Seconds())
 }
@@ -64,28 +67,28 @@ func writeOverSlowLink(c *cluster) (summary string) {
 		// Responses to heartbeats, and probes.
 		idleBytesPerSecond = 8_000
 	)
-	c.startThree(fmt.Sprint("TIMEOUT_MS=", patience.Milliseconds()))
+	c.startThree(fmt.Sprint("TIMEOUT_MS=", rig.Patience.Milliseconds()))
 	attempts := c.conclude(func() (string, bool) {
 		leader, term := c.awaitLeader()
 		if leader == nil {
 			return "", false
 		}
 		follower := c.others(leader)[0]
-		c.note("slow-link", follower)
-		began, heal := c.now(), follower.limitUplink("3mbit")
+		c.Note("slow-link", follower)
+		began, heal := c.Now(), follower.limitUplink("3mbit")
 		if !follower.appendPadded(1, writeBytes) {
-			c.fail("the large write at %v has failed", follower)
+			c.Fail("the large write at %v has failed", follower)
 		}
-		took := c.now() - began
+		took := c.Now() - began
 		for range 3 {
-			c.await("a small write after the large one", func() bool { return follower.append(1) })
+			c.Await("a small write after the large one", func() bool { return follower.append(1) })
 			// Leaves time for a repetition to show.
-			c.sleep(time.Second)
+			c.Sleep(time.Second)
 		}
 		sent := follower.uplinkBytes()
 		heal()
 		summary = fmt.Sprintf("1 MB written in %.1f s, %.2f MB sent", took.Seconds(), float64(sent)/1e6)
-		if sent <= bytesMax+int((c.now()-began).Seconds()*idleBytesPerSecond) {
+		if sent <= bytesMax+int((c.Now()-began).Seconds()*idleBytesPerSecond) {
 			return "", false
 		}
 		// An election on a stalled machine is a valid reason to send the write again.
@@ -109,11 +112,11 @@ func disturbLiveLeader(c *cluster) string {
 		// Nothing is written during a fault, so each follower's log could win an election.
 		for _, follower := range c.others(leader) {
 			c.resetConnectionsOf(follower)
-			c.note("reset", "connections and dials between", follower, leader)
-			heal := c.filterBothWays(reset, []*member{follower}, []*member{leader})
-			c.await("a reset in each direction", c.everyRuleHasMatched)
+			c.Note("reset", "connections and dials between", follower, leader)
+			heal := c.FilterBothWays(rig.Reset, []*member{follower}, []*member{leader})
+			c.Await("a reset in each direction", c.EveryRuleHasMatched)
 			// Longer than any election timeout.
-			c.sleep(2200 * time.Millisecond)
+			c.Sleep(2200 * time.Millisecond)
 			heal()
 			c.awaitRecovery()
 		}
@@ -121,7 +124,7 @@ func disturbLiveLeader(c *cluster) string {
 		c.resetConnectionsOf(leader)
 		_, termAfter := c.awaitLeader()
 		stalls := stopWatching()
-		if c.failed() || termAfter-term <= c.transfers-transfersBefore {
+		if c.Failed() || termAfter-term <= c.transfers-transfersBefore {
 			return "", false
 		}
 		return fmt.Sprintf("the live leader %v was deposed, after stalls of %v", leader, stalls), stalls >= stallsMin
@@ -130,9 +133,9 @@ func disturbLiveLeader(c *cluster) string {
 }
 
 func (c *cluster) resetConnectionsOf(m *member) {
-	c.note("reset", "connections of", m)
-	c.await("`ss --kill` to reset a connection (CONFIG_INET_DIAG_DESTROY)", func() bool { return m.resetConnections() > 0 })
-	c.sleep(500 * time.Millisecond)
+	c.Note("reset", "connections of", m)
+	c.Await("`ss --kill` to reset a connection (CONFIG_INET_DIAG_DESTROY)", func() bool { return m.resetConnections() > 0 })
+	c.Sleep(500 * time.Millisecond)
 	c.awaitRecovery()
 }
 
@@ -144,28 +147,28 @@ func lackRoomForSnapshots(c *cluster) string {
 	if follower == nil {
 		return ""
 	}
-	c.note("no-room", c.current())
+	c.Note("no-room", c.current())
 	heal := injectAt(c.current(), (*member).crowd)
-	c.note("kill", follower)
+	c.Note("kill", follower)
 	restart, others := follower.kill(), c.others(follower)
 	// The leader keeps its log for a silent member for an election timeout.
-	c.sleep(1500 * time.Millisecond)
+	c.Sleep(1500 * time.Millisecond)
 	for range 20 {
-		c.await("a write without the follower", func() bool { return others[0].appendPadded(1, logBytes) })
+		c.Await("a write without the follower", func() bool { return others[0].appendPadded(1, logBytes) })
 	}
 	restart()
-	c.await("the follower's start", func() bool { return follower.ready })
+	c.Await("the follower's start", func() bool { return follower.ready })
 	for _, m := range others {
-		c.await("the refusal of a backup", func() bool { return strings.HasPrefix(m.backUp().text, "Snapshot") })
-		c.sleep(500 * time.Millisecond)
-		c.await("a write without room for a snapshot", func() bool { return m.append(1) })
+		c.Await("the refusal of a backup", func() bool { return strings.HasPrefix(m.backUp().text, "Snapshot") })
+		c.Sleep(500 * time.Millisecond)
+		c.Await("a write without room for a snapshot", func() bool { return m.append(1) })
 	}
 	if follower.get(1) {
-		c.fail("%v has caught up without a snapshot", follower)
+		c.Fail("%v has caught up without a snapshot", follower)
 	}
 	heal()
 	recovery := c.awaitRecovery()
-	c.await("a backup", func() bool { return others[0].backUp().outcome == ok })
+	c.Await("a backup", func() bool { return others[0].backUp().outcome == history.OK })
 	return fmt.Sprintf("recovery %.1f s", recovery.Seconds())
 }
 
@@ -179,12 +182,12 @@ func provokeStaleRead(c *cluster) string {
 	list, register := 1, listCount+1
 	c.staleKeys = []int{list, register}
 	readBoth := func() bool { return isolated.get(list) && isolated.get(register) }
-	c.await("reads before the partition", readBoth)
-	c.note("partition", isolated)
-	heal := c.filterBothWays(dropAll, []*member{isolated}, c.others(isolated))
+	c.Await("reads before the partition", readBoth)
+	c.Note("partition", isolated)
+	heal := c.FilterBothWays(rig.DropAll, []*member{isolated}, c.others(isolated))
 	writer := c.others(isolated)[0]
-	c.await("writes at the majority", func() bool { return writer.append(list) && writer.put(register) })
-	c.await("stale reads", readBoth)
+	c.Await("writes at the majority", func() bool { return writer.append(list) && writer.put(register) })
+	c.Await("stale reads", readBoth)
 	heal()
 	c.awaitRecovery()
 	return fmt.Sprint("stale on purpose: keys ", c.staleKeys)

@@ -10,6 +10,9 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"judge/history"
+	"judge/rig"
 )
 
 // How long clients wait for a response. The limit of writes exceeds the default timeout of a member.
@@ -22,14 +25,14 @@ const (
 const noConnection = "no connection"
 
 type response struct {
-	outcome outcome
+	outcome history.Outcome
 	// The result, or the cause of a refusal.
 	text string
 }
 
 func parseResponse(line string) response {
 	first, text, _ := strings.Cut(strings.TrimSpace(line), " ")
-	return response{outcome(first), text}
+	return response{history.Outcome(first), text}
 }
 
 func (r response) String() string { return strings.TrimSpace(string(r.outcome) + " " + r.text) }
@@ -37,7 +40,7 @@ func (r response) String() string { return strings.TrimSpace(string(r.outcome) +
 func (r response) numbers() (numbers []int) {
 	for _, word := range strings.Fields(r.text) {
 		number, err := strconv.ParseUint(word, 10, 64)
-		must(err)
+		rig.Must(err)
 		numbers = append(numbers, int(number))
 	}
 	return numbers
@@ -54,7 +57,7 @@ func (m *member) call(request string, limit time.Duration) response {
 
 // send makes a call in the background.
 func (m *member) send(request string) {
-	m.cluster.spawn(func() { m.call(request, readLimit) })
+	m.cluster.Spawn(func() { m.call(request, readLimit) })
 }
 
 // exchange returns the server's line, or a line in its format if there is none.
@@ -63,8 +66,8 @@ func (m *member) exchange(request string, limit time.Duration) (line string) {
 	if err != nil {
 		return "refused " + noConnection
 	}
-	m.cluster.unlocked(func() {
-		must(conn.SetDeadline(time.Now().Add(limit)))
+	m.cluster.Unlocked(func() {
+		rig.Must(conn.SetDeadline(time.Now().Add(limit)))
 		if _, err = fmt.Fprintln(conn, request); err == nil {
 			line, err = conn.reader.ReadString('\n')
 		}
@@ -85,7 +88,7 @@ func (m *member) connect(limit time.Duration) (*connection, error) {
 	}
 	var conn net.Conn
 	var err error
-	m.cluster.unlocked(func() { conn, err = net.DialTimeout("tcp", m.clientAddress(), limit) })
+	m.cluster.Unlocked(func() { conn, err = net.DialTimeout("tcp", m.ClientAddress(), limit) })
 	if err != nil {
 		return nil, err
 	}
@@ -109,12 +112,12 @@ type status struct {
 
 func (m *member) status() status {
 	r := m.call("status", readLimit)
-	if r.outcome != ok {
+	if r.outcome != history.OK {
 		return status{}
 	}
 	fields := strings.Fields(r.text)
 	term, err := strconv.Atoi(fields[0])
-	must(err)
+	rig.Must(err)
 	slash := slices.Index(fields, "/")
 	return status{term, fields[1], fields[2:slash], fields[slash+1:]}
 }

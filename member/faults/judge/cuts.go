@@ -5,6 +5,8 @@ package main
 import (
 	"math/rand/v2"
 	"time"
+
+	"judge/rig"
 )
 
 // A long cut outlasts the 7 s after which the members count a peer as silent.
@@ -14,15 +16,15 @@ const (
 )
 
 // injectCut separates a pair, one member from two others, or two sides. It has its own chain, so it overlaps with other network faults.
-func injectCut(c *cluster, random *rand.Rand) heal {
+func injectCut(c *cluster, random *rand.Rand) rig.Heal {
 	members := c.shuffledWithShardFirst(random)
-	name, rule, these, those := "cut-from-two", dropAll, members[:1], members[1:3]
+	name, rule, these, those := "cut-from-two", rig.DropAll, members[:1], members[1:3]
 	switch random.IntN(6) {
 	case 0:
 		name, those = "cut-pair", members[1:2]
 	case 1:
 		// Only a pair is rejected, because a member that refuses all others counts as stopped.
-		name, rule, those = "reject-pair", reset, members[1:2]
+		name, rule, those = "reject-pair", rig.Reset, members[1:2]
 	case 2, 3:
 		// Two replicas of the shard are on the smaller side, where they go on serving.
 		name, these, those = "split", members[:2], members[2:]
@@ -31,15 +33,15 @@ func injectCut(c *cluster, random *rand.Rand) heal {
 	if isLong {
 		name = "long-" + name
 	}
-	c.note(name, these, "and", those)
-	c.filterIn(cutsChain, rule, these, those)
-	heal := c.filterIn(cutsChain, rule, those, these)
+	c.Note(name, these, "and", those)
+	c.FilterIn(rig.CutsChain, rule, these, those)
+	heal := c.FilterIn(rig.CutsChain, rule, those, these)
 	if !isLong {
 		return heal
 	}
 	// The round waits for the end of a long cut.
-	c.sleep(between(random, longCutMin, longCutMax))
-	c.logf("HEAL cuts")
+	c.Sleep(rig.Between(random, longCutMin, longCutMax))
+	c.Logf("HEAL cuts")
 	heal()
 	return nil
 }
@@ -58,8 +60,4 @@ func (c *cluster) shuffledWithShardFirst(random *rand.Rand) []*member {
 		}
 	}
 	return append(homes, others...)
-}
-
-func between(random *rand.Rand, shortest, longest time.Duration) time.Duration {
-	return shortest + time.Duration(random.Int64N(int64(longest-shortest)))
 }

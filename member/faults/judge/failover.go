@@ -34,7 +34,7 @@ func measureFailover(c *cluster) string {
 		}
 		c.awaitRecovery()
 		pauses, repeated := c.measurePauses()
-		if c.failed() {
+		if c.Failed() {
 			break
 		}
 		slices.Sort(pauses)
@@ -54,17 +54,17 @@ func (c *cluster) measurePauses() (pauses []time.Duration, repeated int) {
 	for _, m := range c.current() {
 		w := &writer{}
 		writers[m] = w
-		c.spawn(func() {
-			for ; measuring; c.sleep(failoverPace/2 + rand.N(failoverPace)) {
-				if called := c.now(); m.ready && m.put(c.register()) {
-					*w = writer{called, c.now(), max(w.longestGap, c.now()-w.lastAck)}
+		c.Spawn(func() {
+			for ; measuring; c.Sleep(failoverPace/2 + rand.N(failoverPace)) {
+				if called := c.Now(); m.ready && m.put(c.register()) {
+					*w = writer{called, c.Now(), max(w.longestGap, c.Now()-w.lastAck)}
 				}
 			}
 		})
 	}
 	for range *kills {
 		// Spreads the kills over the heartbeat interval.
-		c.sleep(settlingTime + rand.N(100*time.Millisecond))
+		c.Sleep(settlingTime + rand.N(100*time.Millisecond))
 		leader, term := c.awaitLeader()
 		if leader == nil {
 			break
@@ -72,15 +72,15 @@ func (c *cluster) measurePauses() (pauses []time.Duration, repeated int) {
 		for _, w := range writers {
 			w.longestGap = 0
 		}
-		c.note("kill", leader)
+		c.Note("kill", leader)
 		restart := leader.kill()
-		leader.awaitExit()
-		exited, pause := c.now(), time.Duration(0)
+		leader.AwaitExit()
+		exited, pause := c.Now(), time.Duration(0)
 		for _, m := range c.others(leader) {
-			c.await("a write after the kill", func() bool { return writers[m].lastCall > exited })
+			c.Await("a write after the kill", func() bool { return writers[m].lastCall > exited })
 			pause = max(pause, writers[m].longestGap)
 		}
-		c.logf("PAUSE %v", pause)
+		c.Logf("PAUSE %v", pause)
 		pauses = append(pauses, pause)
 		if c.others(leader)[0].status().term > term+1 {
 			repeated++

@@ -12,6 +12,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"judge/rig"
 )
 
 const (
@@ -33,7 +35,7 @@ type impairment struct {
 	problem string
 	// This member need not serve. Its impairment ends before the final states are compared.
 	excused *member
-	heal    heal
+	heal    rig.Heal
 }
 
 // impairForGood returns a summary.
@@ -43,20 +45,20 @@ func (c *cluster) impairForGood(random *rand.Rand) string {
 	if leader := slices.Index(voters, c.lastElected); leader > 0 {
 		voters[0], voters[leader] = voters[leader], voters[0]
 	}
-	began := c.now()
+	began := c.Now()
 	i := c.drawImpairment(random, voters[0], voters[1])
-	c.note("lasting-"+i.name, voters[:2])
+	c.Note("lasting-"+i.name, voters[:2])
 	if i.problem != "" {
-		c.await(fmt.Sprint("a report of ", i.problem, " for ", i.followers), func() bool { return c.isReported(i) })
+		c.Await(fmt.Sprint("a report of ", i.problem, " for ", i.followers), func() bool { return c.isReported(i) })
 	}
 	for _, m := range i.followers {
-		c.await(m.String()+" to lead nothing", func() bool { return m.call("led", readLimit).text == "0" })
+		c.Await(m.String()+" to lead nothing", func() bool { return m.call("led", readLimit).text == "0" })
 	}
 	for _, m := range c.others(i.excused) {
 		served := map[int]bool{}
-		c.await(fmt.Sprint(m, " to serve beside ", i.name), func() bool { return m.probeShards(served) == "" })
+		c.Await(fmt.Sprint(m, " to serve beside ", i.name), func() bool { return m.probeShards(served) == "" })
 	}
-	took := c.now() - began
+	took := c.Now() - began
 	if i.excused != nil {
 		i.heal()
 		c.awaitRecovery()
@@ -86,13 +88,13 @@ func (c *cluster) drawImpairment(random *rand.Rand, m, other *member) impairment
 		return impairment{name: "full-disk", excused: m, heal: m.fill()}
 	case 3:
 		m.limitUplink("3mbit")
-		c.filter("numgen random mod 50 < 1 drop", one, pair[1:])
+		c.Filter("numgen random mod 50 < 1 drop", one, pair[1:])
 		return impairment{name: "poor-link"}
 	case 4:
-		c.filter(dropAll, one, pair[1:])
+		c.Filter(rig.DropAll, one, pair[1:])
 		return impairment{name: "one-way-link", followers: pair, problem: "broken_link"}
 	default:
-		c.filterBothWays(dropAll, one, pair[1:])
+		c.FilterBothWays(rig.DropAll, one, pair[1:])
 		return impairment{name: "broken-link", followers: pair, problem: "broken_link"}
 	}
 }
@@ -112,13 +114,13 @@ func (c *cluster) isReported(i impairment) bool {
 }
 
 // stutter pauses the member again and again, each time for less than an election timeout.
-func (m *member) stutter() heal {
+func (m *member) stutter() rig.Heal {
 	isOn := true
-	m.cluster.spawn(func() {
-		for ; isOn; m.cluster.sleep(stutterRun) {
-			m.signal(syscall.SIGSTOP)
-			m.cluster.sleep(stutterPause)
-			m.signal(syscall.SIGCONT)
+	m.cluster.Spawn(func() {
+		for ; isOn; m.cluster.Sleep(stutterRun) {
+			m.Signal(syscall.SIGSTOP)
+			m.cluster.Sleep(stutterPause)
+			m.Signal(syscall.SIGCONT)
 		}
 	})
 	return func() { isOn = false }

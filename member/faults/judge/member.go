@@ -3,17 +3,17 @@
 package main
 
 import (
-	"bufio"
 	"fmt"
-	"io"
 	"math/rand/v2"
 	"os"
-	"os/exec"
 	"regexp"
 	"slices"
 	"strings"
 	"syscall"
 	"time"
+
+	"judge/history"
+	"judge/rig"
 )
 
 // Exit statuses of ../src/main.rs, and modes and scopes of ../disk.c.
@@ -45,12 +45,11 @@ type logLine struct {
 
 // A member is an address, and the server that runs there if there is one.
 type member struct {
+	*rig.Host
 	cluster *cluster
-	number  int
 	// The peer port of its next start.
-	port    int
-	process *os.Process
-	idle    []*connection
+	port int
+	idle []*connection
 	// The number of faults that prevent a restart.
 	holds int
 
@@ -80,25 +79,21 @@ type member struct {
 	lastSeenDown, lastSeenUp time.Duration
 }
 
-// A heal ends a fault.
-type heal func()
-
-func (m *member) String() string   { return fmt.Sprint("m", m.number) }
 func (m *member) url() string      { return m.urlAt(m.port) }
 func (m *member) isMoving() bool   { return m.movesFrom != 0 }
-func (m *member) modeFile() string { return m.volume() + ".mode" }
+func (m *member) modeFile() string { return m.Volume() + ".mode" }
 func (m *member) isVoter() bool    { return m.current && m.joined && !m.leaving && !m.isReplica }
 
-func (m *member) urlAt(port int) string { return fmt.Sprintf("http://%s:%d", m.ip(), port) }
+func (m *member) urlAt(port int) string { return fmt.Sprintf("http://%s:%d", m.IP(), port) }
 
 func (m *member) start() {
 	c := m.cluster
-	arguments := []string{"./server", m.volume(), m.url(), m.clientAddress()}
+	arguments := []string{"./server", m.Volume(), m.url(), m.ClientAddress()}
 	// A member that lists no other would bootstrap a cluster of one, so the first two are always listed.
-	for _, listed := range c.where(func(other *member) bool { return other.current || other.number < 2 }) {
+	for _, listed := range c.where(func(other *member) bool { return other.current || other.Number < 2 }) {
 		arguments = append(arguments, listed.url())
 	}
-	server := m.command(arguments...)
+	server := m.Command(arguments...)
 	server.Env = append([]string{"LD_PRELOAD=./disk.so", "DISK_MODE=" + m.modeFile()}, c.settings...)
 	if m.isReplica {
 		server.Env = append(server.Env, "REPLICA=1")
@@ -106,140 +101,105 @@ func (m *member) start() {
 	if c.zones > 0 {
 		server.Env = append(server.Env, "ZONE="+m.zone())
 	}
-	output, err := server.StdoutPipe()
-	must(err)
-	server.Stderr = server.Stdout
-	must(server.Start())
-	m.process, m.wasFull = server.Process, m.isFull
-	c.logf("%v START", m)
-	c.spawn(func() {
-		lastLine := m.followLog(output)
-		c.unlocked(func() { _ = server.Wait() })
-		m.handleExit(server.ProcessState, lastLine)
-	})
+	m.wasFull = m.isFull
+	m.Launch(server, m)
 }
 
-// followLog copies the server's output to the log of the run until the server exits.
-func (m *member) followLog(output io.Reader) (lastLine string) {
-	c, reader := m.cluster, bufio.NewReader(output)
-	for {
-		var line string
-		var err error
-		c.unlocked(func() { line, err = reader.ReadString('\n') })
-		if err != nil {
-			return lastLine
+func (m *member) HandleLine(line string) {
+	c, group := m.cluster, shardPrefix.FindString(line)
+	switch {
+	case line == "READY":
+		m.ready, m.joined, m.lostVote = true, true, false
+	case strings.HasPrefix(line, group+"became leader"):
+		c.lastElected, c.lastElectedIn[group] = m, m
+		if m.isReplica {
+			c.Fail("%v is a read replica, and leads", m)
 		}
-		lastLine = strings.TrimSpace(line)
-		c.logf("%v %s", m, lastLine)
-		group := shardPrefix.FindString(line)
-		switch {
-		case lastLine == "READY":
-			m.ready, m.joined, m.lostVote = true, true, false
-		case strings.HasPrefix(line, group+"became leader"):
-			c.lastElected, c.lastElectedIn[group] = m, m
-			if m.isReplica {
-				c.fail("%v is a read replica, and leads", m)
-			}
-			if termAfterRecovery.MatchString(line) && !slices.Contains(c.recovered, shardOfGroup(group)) {
-				m.judgeRecovery(shardOfGroup(group), lastLine)
-			}
-		case strings.Contains(line, "starts an election to get leadership"):
-			c.transfers++
-		case recoverResponse.MatchString(line):
-			m.noteRecoverResponse(lastLine)
-		case c.isSpread && group != "" && strings.HasPrefix(line, group+"switched to conf"):
-			m.writeAcrossMove(shardOfGroup(group))
-		case strings.Contains(line, "panicked") || shardFailure.MatchString(line):
-			c.fail("%v: %s", m, lastLine)
+		if termAfterRecovery.MatchString(line) && !slices.Contains(c.recovered, shardOfGroup(group)) {
+			m.judgeRecovery(shardOfGroup(group), line)
 		}
-		if criticalMoment.MatchString(line) {
-			select {
-			case c.criticalMoments <- logLine{m, group, lastLine}:
-			default:
-			}
+	case strings.Contains(line, "starts an election to get leadership"):
+		c.transfers++
+	case recoverResponse.MatchString(line):
+		m.noteRecoverResponse(line)
+	case c.isSpread && group != "" && strings.HasPrefix(line, group+"switched to conf"):
+		m.writeAcrossMove(shardOfGroup(group))
+	case shardFailure.MatchString(line):
+		c.Fail("%v: %s", m, line)
+	}
+	if criticalMoment.MatchString(line) {
+		select {
+		case c.criticalMoments <- logLine{m, group, line}:
+		default:
 		}
 	}
 }
 
-func (m *member) handleExit(state *os.ProcessState, lastLine string) {
+func (m *member) HandleExit(state *os.ProcessState, lastLine string) {
 	c := m.cluster
-	c.logf("%v EXIT %v", m, state)
-	m.process, m.ready = nil, false
+	m.ready = false
 	m.closeIdleConnections()
 	switch {
-	case state.Success() || state.Sys().(syscall.WaitStatus).Signal() == syscall.SIGKILL:
+	case state.Success() || rig.WasKilled(state):
 	case state.ExitCode() == exitRemoved && m.leaving:
 		m.current = false
 	case state.ExitCode() == exitOtherURL && m.isMoving():
 		// The others may need its vote before they know that the move is committed.
-		c.note("move-postponed", m)
+		c.Note("move-postponed", m)
 		m.port = m.movesFrom
 	case state.ExitCode() == exitDiskFailed || state.ExitCode() == exitDiskFull && m.wasFull:
 		m.holds++
-		c.sleep(500 * time.Millisecond)
+		c.Sleep(500 * time.Millisecond)
 		m.holds--
 	default:
-		c.fail("%v has exited (%v): %s", m, state, lastLine)
+		c.Fail("%v has exited (%v): %s", m, state, lastLine)
 		m.holds++
 	}
 }
 
-func (m *member) awaitExit() {
-	for m.process != nil {
-		m.cluster.sleep(time.Millisecond)
-	}
-}
-
-func (m *member) signal(signal syscall.Signal) {
-	if m.process != nil {
-		// It may have exited just now.
-		_ = m.process.Signal(signal)
-	}
-}
-
-func (m *member) holdDown() heal {
+func (m *member) holdDown() rig.Heal {
 	m.holds++
 	return func() { m.holds-- }
 }
 
-func (m *member) kill() heal {
-	m.signal(syscall.SIGKILL)
+func (m *member) kill() rig.Heal {
+	m.Signal(syscall.SIGKILL)
 	return m.holdDown()
 }
 
-func (m *member) stop() heal {
+func (m *member) stop() rig.Heal {
 	m.send("stop")
 	return m.holdDown()
 }
 
-func (m *member) pause() heal {
-	m.signal(syscall.SIGSTOP)
+func (m *member) pause() rig.Heal {
+	m.Signal(syscall.SIGSTOP)
 	return func() {
 		// A deposed leader finds these reads in its sockets when it resumes.
 		for range 3 {
-			m.cluster.spawn(func() { m.get(randomList()) })
+			m.cluster.Spawn(func() { m.get(randomList()) })
 		}
-		m.cluster.sleep(10 * time.Millisecond)
-		m.signal(syscall.SIGCONT)
+		m.cluster.Sleep(10 * time.Millisecond)
+		m.Signal(syscall.SIGCONT)
 	}
 }
 
-func (m *member) setDisk(mode, scope byte) heal {
+func (m *member) setDisk(mode, scope byte) rig.Heal {
 	// Not truncated, because the server has it mapped.
 	file, err := os.OpenFile(m.modeFile(), os.O_CREATE|os.O_WRONLY, 0o600)
-	must(err)
+	rig.Must(err)
 	defer file.Close()
 	_, err = file.Write([]byte{mode, scope})
-	must(err)
+	rig.Must(err)
 	return func() { m.setDisk(diskHealthy, allFiles) }
 }
 
-func (m *member) wipe() heal {
+func (m *member) wipe() rig.Heal {
 	restart := m.kill()
 	m.cluster.awaitsRepair = m.cluster.isSpread
 	// Set before the wait for other faults to see, and after it because a last READY may have been in the pipe.
 	m.lostVote, m.joined = true, false
-	m.awaitExit()
+	m.AwaitExit()
 	m.lostVote, m.joined = true, false
 	m.cluster.lostReplicas = append(m.cluster.lostReplicas, m.replicasOnDisk()...)
 	m.deleteData()
@@ -259,36 +219,29 @@ func (m *member) remove() {
 	c := m.cluster
 	m.leaving, m.retired = true, true
 	runs := m.current
-	c.spawn(func() {
-		for mayBeApplied := false; ; c.sleep(50 * time.Millisecond) {
+	c.Spawn(func() {
+		for mayBeApplied := false; ; c.Sleep(50 * time.Millisecond) {
 			asked := c.randomMember()
 			if c.shards > 0 && mayBeApplied && slices.Contains(strings.Fields(asked.call("leaving", readLimit).text), m.url()) {
 				continue
 			}
 			r := asked.call("remove "+m.url(), writeLimit)
-			c.logf("remove %v at %v: %v", m, asked, r)
-			if r.outcome == ok || r.text == "NotAMember" {
+			c.Logf("remove %v at %v: %v", m, asked, r)
+			if r.outcome == history.OK || r.text == "NotAMember" {
 				m.lostVote, m.retired = false, mayBeApplied
 				return
 			}
-			if runs && !mayBeApplied && r.outcome == refused && r.text != noConnection {
-				c.note("remove-refused", m)
+			if runs && !mayBeApplied && r.outcome == history.Refused && r.text != noConnection {
+				c.Note("remove-refused", m)
 				m.leaving, m.retired = false, false
 				if !m.current {
-					c.fail("%v was removed, although that was refused: %v", m, r)
+					c.Fail("%v was removed, although that was refused: %v", m, r)
 				}
 				return
 			}
-			mayBeApplied = mayBeApplied || r.outcome == unknown
+			mayBeApplied = mayBeApplied || r.outcome == history.Unknown
 		}
 	})
 }
 
-func (c *cluster) randomMember() *member { return pick(rand.IntN, c.current()...) }
-
-func pick[T any](random func(int) int, choices ...T) T { return choices[random(len(choices))] }
-
-// command runs a program in the member's network namespace.
-func (m *member) command(arguments ...string) *exec.Cmd {
-	return exec.Command("nsenter", append([]string{"--net=/run/netns/" + m.String()}, arguments...)...)
-}
+func (c *cluster) randomMember() *member { return rig.Pick(rand.IntN, c.current()...) }

@@ -19,6 +19,8 @@ import (
 	"math/rand/v2"
 	"slices"
 	"time"
+
+	"judge/rig"
 )
 
 // Additions of voters make no larger cluster.
@@ -27,7 +29,7 @@ const membersMax = 6
 // A nemesis injects one family of faults. inject returns nil if there is nothing to heal.
 type nemesis struct {
 	name   string
-	inject func(*cluster, *rand.Rand) heal
+	inject func(*cluster, *rand.Rand) rig.Heal
 	// Checks that an operation succeeds after the last round, if it is not nil.
 	verify func(*cluster, *rand.Rand)
 }
@@ -51,7 +53,7 @@ func (c *cluster) victims(random *rand.Rand) (victims, rest []*member) {
 	if leader := slices.Index(all, c.lastElected); random.IntN(2) == 0 && leader > 0 {
 		all[0], all[leader] = all[leader], all[0]
 	}
-	count := pick(random.IntN, 1, 1, 1, 1, max((len(all)-1)/2, 1), len(all)/2+1, len(all))
+	count := rig.Pick(random.IntN, 1, 1, 1, 1, max((len(all)-1)/2, 1), len(all)/2+1, len(all))
 	return all[:count], all[count:]
 }
 
@@ -60,8 +62,8 @@ func (c *cluster) victim(random *rand.Rand) *member {
 	return victims[0]
 }
 
-func injectAt(victims []*member, inject func(*member) heal) heal {
-	var heals []heal
+func injectAt(victims []*member, inject func(*member) rig.Heal) rig.Heal {
+	var heals []rig.Heal
 	for _, m := range victims {
 		heals = append(heals, inject(m))
 	}
@@ -72,23 +74,23 @@ func injectAt(victims []*member, inject func(*member) heal) heal {
 	}
 }
 
-func injectCrash(c *cluster, random *rand.Rand) heal {
+func injectCrash(c *cluster, random *rand.Rand) rig.Heal {
 	victims, _ := c.victims(random)
 	if random.IntN(4) == 0 {
-		c.note("stop", victims)
+		c.Note("stop", victims)
 		return injectAt(victims, (*member).stop)
 	}
-	c.note("kill", victims)
+	c.Note("kill", victims)
 	return injectAt(victims, (*member).kill)
 }
 
-func injectPause(c *cluster, random *rand.Rand) heal {
+func injectPause(c *cluster, random *rand.Rand) rig.Heal {
 	victims, _ := c.victims(random)
-	c.note("pause", victims)
+	c.Note("pause", victims)
 	return injectAt(victims, (*member).pause)
 }
 
-func injectNetworkFault(c *cluster, random *rand.Rand) heal {
+func injectNetworkFault(c *cluster, random *rand.Rand) rig.Heal {
 	from, to := c.victims(random)
 	if len(to) == 0 {
 		// Between all members.
@@ -101,53 +103,53 @@ func injectNetworkFault(c *cluster, random *rand.Rand) heal {
 		from, to = to, from
 	}
 	if random.IntN(4) == 0 {
-		c.note("partition", from, "and", to)
-		return c.filterBothWays(dropAll, from, to)
+		c.Note("partition", from, "and", to)
+		return c.FilterBothWays(rig.DropAll, from, to)
 	}
-	name, rule := "partition", pick(random.IntN, dropAll, dropDials, dropLarge, dropSome)
+	name, rule := "partition", rig.Pick(random.IntN, rig.DropAll, rig.DropDials, rig.DropLarge, rig.DropSome)
 	if random.IntN(2) == 0 {
-		name, rule = "reset", pick(random.IntN, reset, resetSome, resetData)
+		name, rule = "reset", rig.Pick(random.IntN, rig.Reset, rig.ResetSome, rig.ResetData)
 	}
-	if c.isSpread && rule == reset {
+	if c.isSpread && rule == rig.Reset {
 		// A member that refuses the dials of all others counts as stopped, so its shards could be recovered.
-		rule = resetOpen
+		rule = rig.ResetOpen
 	}
-	c.note(name, from, "to", to, rule)
-	return c.filter(rule, from, to)
+	c.Note(name, from, "to", to, rule)
+	return c.Filter(rule, from, to)
 }
 
-func injectDiskFault(c *cluster, random *rand.Rand) heal {
+func injectDiskFault(c *cluster, random *rand.Rand) rig.Heal {
 	victims, _ := c.victims(random)
-	mode := pick[byte](random.IntN, 1, 3, 10, 30, 90, 150, diskFails, diskHangs)
+	mode := rig.Pick[byte](random.IntN, 1, 3, 10, 30, 90, 150, diskFails, diskHangs)
 	var scope byte = allFiles
 	if c.shards > 0 {
 		// A fault of all files nearly always hits the journal first, and then hides the others.
-		scope = pick[byte](random.IntN, allFiles, allFiles, journalFiles, shardFiles, shardFiles, rootFiles)
+		scope = rig.Pick[byte](random.IntN, allFiles, allFiles, journalFiles, shardFiles, shardFiles, rootFiles)
 	}
-	c.note("disk", victims, "mode", mode, "scope", scope)
-	return injectAt(victims, func(m *member) heal { return m.setDisk(mode, scope) })
+	c.Note("disk", victims, "mode", mode, "scope", scope)
+	return injectAt(victims, func(m *member) rig.Heal { return m.setDisk(mode, scope) })
 }
 
-func takeSpace(c *cluster, random *rand.Rand) heal {
+func takeSpace(c *cluster, random *rand.Rand) rig.Heal {
 	victims, _ := c.victims(random)
 	// A bootstrap cannot do without its snapshot.
 	if c.bootstrapped && random.IntN(2) == 0 {
-		c.note("no-room", victims)
+		c.Note("no-room", victims)
 		return injectAt(victims, (*member).crowd)
 	}
-	c.note("disk-full", victims)
+	c.Note("disk-full", victims)
 	return injectAt(victims, (*member).fill)
 }
 
 // injectMessageFault uses Transport::inject, because TCP does not lose, duplicate or reorder single messages.
-func injectMessageFault(c *cluster, random *rand.Rand) heal {
+func injectMessageFault(c *cluster, random *rand.Rand) rig.Heal {
 	victims, _ := c.victims(random)
 	request := fmt.Sprintf("inject %s %s %d",
-		pick(random.IntN, "cut", "pause", "delay", "drop", "duplicate", "reorder"),
-		pick(random.IntN, "sending", "receiving"),
+		rig.Pick(random.IntN, "cut", "pause", "delay", "drop", "duplicate", "reorder"),
+		rig.Pick(random.IntN, "sending", "receiving"),
 		1+random.IntN(1500))
-	c.note("message", victims, request)
-	return injectAt(victims, func(m *member) heal {
+	c.Note("message", victims, request)
+	return injectAt(victims, func(m *member) rig.Heal {
 		m.send(request)
 		return func() { m.send("heal") }
 	})
@@ -166,16 +168,16 @@ func (c *cluster) canSpareVoter(losesDisk bool) bool {
 	return c.bootstrapped && len(c.where((*member).isVoter))-1 > lost
 }
 
-func injectWipe(c *cluster, random *rand.Rand) heal {
+func injectWipe(c *cluster, random *rand.Rand) rig.Heal {
 	m := c.victim(random)
 	if m.leaving || m.isMoving() || !c.canSpareVoter(true) {
 		return nil
 	}
-	c.note("wipe", m)
+	c.Note("wipe", m)
 	return m.wipe()
 }
 
-func changeMembership(c *cluster, random *rand.Rand) heal {
+func changeMembership(c *cluster, random *rand.Rand) rig.Heal {
 	m, voters := c.victim(random), len(c.where((*member).isVoter))
 	free := c.free()
 	// The fewer voters there are, the likelier is an addition.
@@ -183,26 +185,26 @@ func changeMembership(c *cluster, random *rand.Rand) heal {
 	switch {
 	case !c.bootstrapped:
 	case adds:
-		m = pick(random.IntN, free...)
-		c.note("add", m)
+		m = rig.Pick(random.IntN, free...)
+		c.Note("add", m)
 		m.add()
 	case m.isMoving():
 	case m.isVoter() && c.canSpareVoter(true) && random.IntN(4) == 0:
-		c.note("remove-dead", m)
+		c.Note("remove-dead", m)
 		m.current = false
 		m.wipe()()
 		m.remove()
 	case m.isVoter() && c.canSpareVoter(false) && (voters > 2 || len(free) > 0):
-		c.note("remove", m)
+		c.Note("remove", m)
 		m.remove()
 	}
 	return nil
 }
 
 // ambush kills or pauses a member, or the leader of the same group, within milliseconds of a critical moment.
-func ambush(c *cluster, random *rand.Rand) heal {
+func ambush(c *cluster, random *rand.Rand) rig.Heal {
 	var line logLine
-	c.unlocked(func() {
+	c.Unlocked(func() {
 		select {
 		case line = <-c.criticalMoments:
 		case <-time.After(time.Second):
@@ -212,10 +214,10 @@ func ambush(c *cluster, random *rand.Rand) heal {
 	if m == nil {
 		return nil
 	}
-	c.sleep(time.Duration(random.IntN(3)*random.IntN(4)) * time.Millisecond)
+	c.Sleep(time.Duration(random.IntN(3)*random.IntN(4)) * time.Millisecond)
 	if leader := c.lastElectedIn[line.group]; random.IntN(3) == 0 && leader != nil {
 		m = leader
 	}
-	c.note("ambush", m, "after", line.member, line.text)
-	return pick(random.IntN, m.kill, m.kill, m.pause)()
+	c.Note("ambush", m, "after", line.member, line.text)
+	return rig.Pick(random.IntN, m.kill, m.kill, m.pause)()
 }

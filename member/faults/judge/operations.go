@@ -6,6 +6,9 @@ import (
 	"math/rand/v2"
 	"slices"
 	"time"
+
+	"judge/history"
+	"judge/rig"
 )
 
 const (
@@ -21,32 +24,32 @@ var operations = []nemesis{
 	{"moves", moveMember, nil},
 }
 
-func takeBackup(c *cluster, random *rand.Rand) heal {
+func takeBackup(c *cluster, random *rand.Rand) rig.Heal {
 	if m := c.victim(random); len(c.backups) < backupsMax {
-		c.note("backup", m)
-		c.spawn(func() { m.backUp() })
+		c.Note("backup", m)
+		c.Spawn(func() { m.backUp() })
 	}
 	return nil
 }
 
 func awaitBackup(c *cluster, random *rand.Rand) {
 	m := c.victim(random)
-	c.await("a backup at "+m.String(), func() bool { return m.backUp().outcome == ok })
+	c.Await("a backup at "+m.String(), func() bool { return m.backUp().outcome == history.OK })
 }
 
 // changeReplicas adds or removes a read replica. Faults hit replicas like other members.
-func changeReplicas(c *cluster, random *rand.Rand) heal {
+func changeReplicas(c *cluster, random *rand.Rand) rig.Heal {
 	replicas, free := c.where(func(m *member) bool { return m.current && m.isReplica }), c.free()
 	switch {
 	case !c.bootstrapped:
 	case len(replicas) < replicasMax && len(free) > 0 && (len(replicas) == 0 || random.IntN(3) == 0):
-		m := pick(random.IntN, free...)
-		c.note("add-replica", m)
+		m := rig.Pick(random.IntN, free...)
+		c.Note("add-replica", m)
 		m.add()
 		m.isReplica = true
 	case len(replicas) > 0 && random.IntN(3) == 0:
-		if m := pick(random.IntN, replicas...); m.joined && !m.leaving && !m.isMoving() {
-			c.note("remove-replica", m)
+		if m := rig.Pick(random.IntN, replicas...); m.joined && !m.leaving && !m.isMoving() {
+			c.Note("remove-replica", m)
 			m.remove()
 		}
 	}
@@ -54,10 +57,10 @@ func changeReplicas(c *cluster, random *rand.Rand) heal {
 }
 
 // transferLeadership asks any member for a transfer to any other, even to one that is dead or does not vote.
-func transferLeadership(c *cluster, random *rand.Rand) heal {
-	asked, target := pick(random.IntN, c.current()...), pick(random.IntN, c.current()...)
-	c.note("transfer", target)
-	c.spawn(func() { asked.transferTo(target) })
+func transferLeadership(c *cluster, random *rand.Rand) rig.Heal {
+	asked, target := rig.Pick(random.IntN, c.current()...), rig.Pick(random.IntN, c.current()...)
+	c.Note("transfer", target)
+	c.Spawn(func() { asked.transferTo(target) })
 	return nil
 }
 
@@ -67,33 +70,33 @@ func awaitTransfer(c *cluster, random *rand.Rand) {
 	if leader == nil || len(targets) == 0 {
 		return
 	}
-	asked, target := pick(random.IntN, c.current()...), pick(random.IntN, targets...)
-	c.await("a transfer to "+target.String(), func() bool {
+	asked, target := rig.Pick(random.IntN, c.current()...), rig.Pick(random.IntN, targets...)
+	c.Await("a transfer to "+target.String(), func() bool {
 		return asked.transferTo(target) && target.status().leader == target.url()
 	})
 }
 
 func (m *member) transferTo(target *member) bool {
 	r := m.call("transfer "+target.url(), writeLimit)
-	m.cluster.logf("transfer to %v at %v: %v", target, m, r)
-	return r.outcome == ok
+	m.cluster.Logf("transfer to %v at %v: %v", target, m, r)
+	return r.outcome == history.OK
 }
 
 // moveMember gives a member the next port. It is not wiped or removed meanwhile; all other faults hit it.
-func moveMember(c *cluster, random *rand.Rand) heal {
+func moveMember(c *cluster, random *rand.Rand) rig.Heal {
 	m := c.victim(random)
 	if !c.bootstrapped || !m.joined || m.leaving || m.isMoving() || m.mayMoveLate {
 		return nil
 	}
-	c.note("move", m)
+	c.Note("move", m)
 	m.movesFrom = m.port
 	port := m.port + 1
-	c.spawn(func() {
+	c.Spawn(func() {
 		m.requestMove(port)
 		m.restartUntilMoved(port)
 		m.movesFrom = 0
 		// A member that was cut off while it joined may know no present URL. A restart gives it a new list.
-		c.sleep(listUpdateDelay)
+		c.Sleep(listUpdateDelay)
 		injectAt(c.where(func(other *member) bool { return other.current && !other.joined }), (*member).kill)()
 	})
 	return nil
@@ -101,25 +104,25 @@ func moveMember(c *cluster, random *rand.Rand) heal {
 
 // requestMove asks random members until one confirms the move.
 func (m *member) requestMove(port int) {
-	for c := m.cluster; ; c.sleep(50 * time.Millisecond) {
+	for c := m.cluster; ; c.Sleep(50 * time.Millisecond) {
 		asked := c.randomMember()
 		r := asked.call("move "+m.url()+" "+m.urlAt(port), writeLimit)
-		c.logf("move %v at %v: %v", m, asked, r)
-		if r.outcome == ok {
+		c.Logf("move %v at %v: %v", m, asked, r)
+		if r.outcome == history.OK {
 			return
 		}
-		m.mayMoveLate = m.mayMoveLate || r.outcome == unknown
+		m.mayMoveLate = m.mayMoveLate || r.outcome == history.Unknown
 	}
 }
 
 // restartUntilMoved returns once the member lists itself at the new port.
 func (m *member) restartUntilMoved(port int) {
-	for c := m.cluster; ; c.sleep(pollInterval) {
+	for c := m.cluster; ; c.Sleep(rig.PollInterval) {
 		if m.port != port {
 			// It is at the old port: at first, and again after each start that has failed for its URL.
-			c.sleep(rand.N(2 * time.Second))
+			c.Sleep(rand.N(2 * time.Second))
 			restart := m.kill()
-			m.awaitExit()
+			m.AwaitExit()
 			m.port = port
 			restart()
 		}

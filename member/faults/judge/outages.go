@@ -38,13 +38,13 @@ func (m *member) hasBeenDownFor(duration, now time.Duration) bool {
 
 // watchOutages updates the record until the run ends.
 func (c *cluster) watchOutages() {
-	for ; ; c.sleep(outageInterval) {
+	for ; ; c.Sleep(outageInterval) {
 		c.recordOutages()
 	}
 }
 
 func (c *cluster) recordOutages() {
-	now := c.now()
+	now := c.Now()
 	for _, m := range c.members {
 		if m.isDown() {
 			m.lastSeenDown = now
@@ -54,9 +54,9 @@ func (c *cluster) recordOutages() {
 	}
 	for _, shard := range c.shardsWithoutMajority(c.placementOnDisk(), lossTime, now) {
 		if !slices.Contains(c.lostShards, shard) {
-			c.logf("LOST the majority of shard %d", shard)
+			c.Logf("LOST the majority of shard %d", shard)
 			c.lostShards = append(c.lostShards, shard)
-			c.coverage[lostMajorities]++
+			c.Coverage[lostMajorities]++
 			// A recovery may leave a single replica, so no further disk is wiped.
 			c.awaitsRepair = true
 		}
@@ -88,8 +88,8 @@ func (c *cluster) shardsWithoutMajority(onDisk placement, duration, now time.Dur
 
 // holdOutage waits while a fault keeps members down. It returns early if a recovery could soon succeed.
 func (c *cluster) holdOutage(duration time.Duration) {
-	for end := c.now() + duration; c.now() < end; c.sleep(min(outageInterval, end-c.now())) {
-		if c.isSpread && len(c.shardsWithoutMajority(c.placementOnDisk(), sharedOutageMax, c.now())) > 0 {
+	for end := c.Now() + duration; c.Now() < end; c.Sleep(min(outageInterval, end-c.Now())) {
+		if c.isSpread && len(c.shardsWithoutMajority(c.placementOnDisk(), sharedOutageMax, c.Now())) > 0 {
 			return
 		}
 	}

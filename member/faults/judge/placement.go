@@ -11,6 +11,9 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"judge/history"
+	"judge/rig"
 )
 
 // The directory of a replica gets this prefix when it is set aside.
@@ -44,11 +47,11 @@ func (m *member) setAsideOnDisk() placement { return m.listReplicas(setAsidePref
 
 func (m *member) listReplicas(prefix string) (p placement) {
 	paths, err := filepath.Glob(m.dataPath(prefix + "shard-*"))
-	must(err)
+	rig.Must(err)
 	for _, path := range paths {
 		r := replica{home: m}
 		_, err := fmt.Sscanf(filepath.Base(path), prefix+"shard-%d-%d", &r.shard, &r.id)
-		must(err)
+		rig.Must(err)
 		p = append(p, r)
 	}
 	return p
@@ -77,8 +80,8 @@ func (p placement) homes() (homes []*member) {
 	return homes
 }
 
-func countByZone(members []*member) counts {
-	zones := counts{}
+func countByZone(members []*member) rig.Counts {
+	zones := rig.Counts{}
 	for _, m := range members {
 		zones[m.zone()]++
 	}
@@ -122,7 +125,7 @@ func (m *member) disagreement(p placement) string {
 		return flaw
 	}
 	r := m.call("placement", readLimit)
-	if r.outcome != ok {
+	if r.outcome != history.OK {
 		return "reports no placement"
 	}
 	for shard, voters := range strings.Split(r.text, ",") {
@@ -143,7 +146,7 @@ func (m *member) probeSetAside() string {
 		names = append(names, r.nameSetAside())
 	}
 	r := m.call("set-aside", readLimit)
-	if r.outcome != ok || !slices.Equal(slices.Sorted(slices.Values(strings.Fields(r.text))), names) {
+	if r.outcome != history.OK || !slices.Equal(slices.Sorted(slices.Values(strings.Fields(r.text))), names) {
 		return fmt.Sprintf("has set aside %v, and its health says: %v", names, r)
 	}
 	return ""
@@ -154,7 +157,7 @@ func (c *cluster) awaitPlacement() {
 	var p placement
 	var flaw string
 	isAtRest := func() bool {
-		c.sleep(probeInterval)
+		c.Sleep(probeInterval)
 		p = c.placementOnDisk()
 		if flaw = c.flawOf(p); flaw != "" {
 			return false
@@ -167,15 +170,15 @@ func (c *cluster) awaitPlacement() {
 		}
 		return true
 	}
-	if c.poll(isAtRest) {
-		c.logf("PLACED %v", p)
+	if c.Poll(isAtRest) {
+		c.Logf("PLACED %v", p)
 		if c.placed != nil {
-			c.coverage[movedReplicas] += len(p.without(c.placed))
+			c.Coverage[movedReplicas] += len(p.without(c.placed))
 		}
 		c.placed = p
 		c.awaitsRepair = false
 		c.outages = outages{}
-	} else if !c.failed() {
-		c.fail("the replicas are not in place after %v: %s", *patience, flaw)
+	} else if !c.Failed() {
+		c.Fail("the replicas are not in place after %v: %s", *rig.Patience, flaw)
 	}
 }

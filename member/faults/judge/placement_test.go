@@ -3,12 +3,14 @@ package main
 import (
 	"strings"
 	"testing"
+
+	"judge/rig"
 )
 
 func sixVoters(zones int) *cluster {
 	c := &cluster{layout: layout{shards: 2, isSpread: true, zones: zones}, bootstrapped: true}
 	for number := range 6 {
-		c.members = append(c.members, &member{cluster: c, number: number, current: true, joined: true})
+		c.members = append(c.members, &member{cluster: c, Host: &rig.Host{Number: number}, current: true, joined: true})
 	}
 	return c
 }

@@ -22,6 +22,9 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"judge/history"
+	"judge/rig"
 )
 
 const (
@@ -52,7 +55,7 @@ type recoveries struct {
 func (c *cluster) startOperator() {
 	c.repeat(operatorPace, func() {
 		m, shard := c.randomMember(), rand.IntN(c.shards)
-		c.spawn(func() { m.recover(shard) })
+		c.Spawn(func() { m.recover(shard) })
 	})
 }
 
@@ -64,12 +67,12 @@ func (m *member) recover(shard int) response {
 func (m *member) noteRecoverResponse(line string) {
 	c, fields := m.cluster, recoverResponse.FindStringSubmatch(line)
 	shard, err := strconv.Atoi(fields[1])
-	must(err)
-	c.coverage[triedRecoveries]++
+	rig.Must(err)
+	c.Coverage[triedRecoveries]++
 	switch parseResponse(fields[2]).outcome {
-	case refused:
-		c.coverage[refusedRecoveries]++
-	case ok:
+	case history.Refused:
+		c.Coverage[refusedRecoveries]++
+	case history.OK:
 		m.judgeRecovery(shard, line)
 	}
 }
@@ -79,10 +82,10 @@ func (m *member) judgeRecovery(shard int, line string) {
 	c := m.cluster
 	c.recordOutages()
 	if !slices.Contains(c.lostShards, shard) {
-		c.fail("shard %d was recovered, although it has not lost its majority: %v: %s", shard, m, line)
+		c.Fail("shard %d was recovered, although it has not lost its majority: %v: %s", shard, m, line)
 	} else if !slices.Contains(c.recovered, shard) {
 		c.recovered = append(c.recovered, shard)
-		c.coverage[recoveredShards]++
+		c.Coverage[recoveredShards]++
 	}
 }
 
@@ -97,13 +100,13 @@ func (m *member) readSetAside() {
 		if !slices.Contains(c.recovered, r.shard) {
 			continue
 		}
-		limit, cancel := context.WithTimeout(context.Background(), *patience)
+		limit, cancel := context.WithTimeout(context.Background(), *rig.Patience)
 		read := exec.CommandContext(limit, "./server", "read-set-aside", m.dataPath(r.nameSetAside()))
-		read.Env, read.Stderr = c.settings, c.log
+		read.Env, read.Stderr = c.settings, c.Log
 		output, err := read.Output()
 		cancel()
 		if err != nil {
-			c.fail("%v is set aside and cannot be read (%v): %s", r, err, strings.TrimSpace(string(output)))
+			c.Fail("%v is set aside and cannot be read (%v): %s", r, err, strings.TrimSpace(string(output)))
 			continue
 		}
 		for key, list := range c.parseState(r.shard, string(output)) {
@@ -121,10 +124,10 @@ func addAll(set map[int]bool, values []int) {
 }
 
 // checkRecoveredShards checks the appends to the recovered shards, and returns the history of all other shards.
-func (c *cluster) checkRecoveredShards(history []operation, final *dump) (others []operation) {
-	var own []operation
-	for _, op := range history {
-		if c.isInRecoveredShard(op.key) {
+func (c *cluster) checkRecoveredShards(ops []history.Operation, final *history.Dump) (others []history.Operation) {
+	var own []history.Operation
+	for _, op := range ops {
+		if c.isInRecoveredShard(op.Key) {
 			own = append(own, op)
 		} else {
 			others = append(others, op)
@@ -137,23 +140,23 @@ func (c *cluster) checkRecoveredShards(history []operation, final *dump) (others
 		m.readSetAside()
 	}
 	salvaged, lost := findAppends(own, final, c.setAsideValues)
-	c.coverage[salvagedAppends] += salvaged
+	c.Coverage[salvagedAppends] += salvaged
 	for _, op := range lost {
-		c.fail("an acknowledged append is neither in its shard nor in a replica that was set aside: %v", op)
+		c.Fail("an acknowledged append is neither in its shard nor in a replica that was set aside: %v", op)
 	}
 	if c.expectsSalvage && salvaged == 0 {
-		c.fail("the recovery has lost no acknowledged append, so the case has tested nothing")
+		c.Fail("the recovery has lost no acknowledged append, so the case has tested nothing")
 	}
 	return others
 }
 
 // findAppends counts the acknowledged appends that are only in setAside, and returns those that are nowhere.
-func findAppends(ops []operation, final *dump, setAside map[int]bool) (salvaged int, lost []operation) {
+func findAppends(ops []history.Operation, final *history.Dump, setAside map[int]bool) (salvaged int, lost []history.Operation) {
 	for _, op := range ops {
-		isAcknowledged := op.kind == appendOp && (op.outcome == ok || op.outcome == appliedBefore)
+		isAcknowledged := op.Kind == history.Append && (op.Outcome == history.OK || op.Outcome == history.AppliedBefore)
 		switch {
-		case !isAcknowledged || slices.Contains(final.lists[op.key], op.value):
-		case setAside[op.value]:
+		case !isAcknowledged || slices.Contains(final.Lists[op.Key], op.Value):
+		case setAside[op.Value]:
 			salvaged++
 		default:
 			lost = append(lost, op)

@@ -3,6 +3,8 @@ package main
 import (
 	"testing"
 	"time"
+
+	"judge/history"
 )
 
 func TestOnlyHalfOfTheVotersAreALostMajority(t *testing.T) {
@@ -25,7 +27,7 @@ func TestOnlyHalfOfTheVotersAreALostMajority(t *testing.T) {
 	} {
 		c := sixVoters(0)
 		for _, m := range c.members {
-			seconds, isDown := test.down[m.number]
+			seconds, isDown := test.down[m.Number]
 			m.ready, m.lastSeenUp = !isDown, now-seconds*time.Second
 		}
 		for _, home := range test.homes {
@@ -41,12 +43,12 @@ func TestOnlyHalfOfTheVotersAreALostMajority(t *testing.T) {
 }
 
 func TestAnAcknowledgedAppendIsKeptSalvagedOrLost(t *testing.T) {
-	var ops []operation
-	for i, outcome := range []outcome{ok, ok, ok, appliedBefore, unknown, refused} {
-		ops = append(ops, operation{kind: appendOp, key: 1, value: i + 1, outcome: outcome})
+	var ops []history.Operation
+	for i, outcome := range []history.Outcome{history.OK, history.OK, history.OK, history.AppliedBefore, history.Unknown, history.Refused} {
+		ops = append(ops, history.Operation{Kind: history.Append, Key: 1, Value: i + 1, Outcome: outcome})
 	}
-	salvaged, lost := findAppends(ops, &dump{lists: map[int][]int{1: {1}}}, map[int]bool{1: true, 2: true})
-	if salvaged != 1 || len(lost) != 2 || lost[0].value != 3 || lost[1].value != 4 {
+	salvaged, lost := findAppends(ops, &history.Dump{Lists: map[int][]int{1: {1}}}, map[int]bool{1: true, 2: true})
+	if salvaged != 1 || len(lost) != 2 || lost[0].Value != 3 || lost[1].Value != 4 {
 		t.Errorf("got %d salvaged, and lost %v", salvaged, lost)
 	}
 }

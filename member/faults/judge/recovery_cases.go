@@ -6,6 +6,9 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"judge/history"
+	"judge/rig"
 )
 
 const (
@@ -17,7 +20,7 @@ const (
 // A loss is a survivor that is held down, and the two members that have the other replicas of its shard.
 type loss struct {
 	survivor        *member
-	restartSurvivor heal
+	restartSurvivor rig.Heal
 	majority        []*member
 }
 
@@ -28,21 +31,21 @@ func recoverFromKilled(c *cluster) string {
 	if l == nil {
 		return ""
 	}
-	c.note("kill", l.majority)
+	c.Note("kill", l.majority)
 	restart := injectAt(l.majority, (*member).kill)
 	for _, m := range l.majority {
-		m.awaitExit()
+		m.AwaitExit()
 	}
 	l.restartSurvivor()
-	began := c.now()
+	began := c.Now()
 	l.awaitRecovered(laggingShard)
-	took := c.now() - began
+	took := c.Now() - began
 	restart()
 	// This also compares the health of each member with the replicas that it has set aside.
 	c.awaitRecovery()
 	for _, m := range l.majority {
-		if len(m.setAsideOnDisk().of(laggingShard)) == 0 && !c.failed() {
-			c.fail("%v has not set its replica of shard %d aside", m, laggingShard)
+		if len(m.setAsideOnDisk().of(laggingShard)) == 0 && !c.Failed() {
+			c.Fail("%v has not set its replica of shard %d aside", m, laggingShard)
 		}
 	}
 	return fmt.Sprintf("recovered %.1f s after the kills", took.Seconds())
@@ -55,11 +58,11 @@ func recoverFromCutOff(c *cluster) string {
 		return ""
 	}
 	rest := c.where(func(m *member) bool { return m.current && !slices.Contains(l.majority, m) })
-	c.note("partition", l.majority, "and", rest)
-	heal := c.filterBothWays(dropAll, l.majority, rest)
+	c.Note("partition", l.majority, "and", rest)
+	heal := c.FilterBothWays(rig.DropAll, l.majority, rest)
 	l.restartSurvivor()
-	began := c.now()
-	c.await("a refusal with MaybeCutOff that names both members", func() bool {
+	began := c.Now()
+	c.Await("a refusal with MaybeCutOff that names both members", func() bool {
 		r := l.survivor.recover(laggingShard)
 		names := func(m *member) bool { return strings.Contains(r.text, m.url()) }
 		return strings.HasPrefix(r.text, "MaybeCutOff") && names(l.majority[0]) && names(l.majority[1])
@@ -71,16 +74,16 @@ func recoverFromCutOff(c *cluster) string {
 			l.awaitRecovered(shard)
 		}
 	}
-	took := c.now() - began
+	took := c.Now() - began
 	for _, m := range []*member{l.survivor, l.majority[0]} {
-		c.await("a write on each side", func() bool { return m.append(c.listIn(laggingShard)) })
+		c.Await("a write on each side", func() bool { return m.append(c.listIn(laggingShard)) })
 	}
 	heal()
 	// This also waits until both members have exited as removed.
 	c.awaitRecovery()
 	for _, m := range l.majority {
-		if setAside := m.setAsideOnDisk(); !slices.Equal(setAside, fenced.at(m)) && !c.failed() {
-			c.fail("%v had the replicas %v, and has set aside %v", m, fenced.at(m), setAside)
+		if setAside := m.setAsideOnDisk(); !slices.Equal(setAside, fenced.at(m)) && !c.Failed() {
+			c.Fail("%v had the replicas %v, and has set aside %v", m, fenced.at(m), setAside)
 		}
 	}
 	return fmt.Sprintf("recovered %.1f s after the cut", took.Seconds())
@@ -95,12 +98,12 @@ func (c *cluster) prepareLoss() *loss {
 	c.expectsSalvage = true
 	homes := c.placed.of(laggingShard).homes()
 	survivor, drained := homes[0], homes[1]
-	c.note("kill", survivor)
+	c.Note("kill", survivor)
 	l := &loss{survivor: survivor, restartSurvivor: survivor.kill()}
-	survivor.awaitExit()
+	survivor.AwaitExit()
 
-	c.note("remove", drained)
-	c.await("the removal of "+drained.String(), func() bool {
+	c.Note("remove", drained)
+	c.Await("the removal of "+drained.String(), func() bool {
 		// A removal is refused while a shard elects a leader.
 		if !drained.leaving {
 			drained.remove()
@@ -109,13 +112,13 @@ func (c *cluster) prepareLoss() *loss {
 		return !drained.current && !slices.ContainsFunc(c.others(survivor), listsDrained)
 	})
 	l.majority = c.placementOnDisk().of(laggingShard).where(func(r replica) bool { return r.home != survivor }).homes()
-	if len(l.majority) != replicasPerShard-1 && !c.failed() {
-		c.fail("shard %d has its other replicas at %v after the move", laggingShard, l.majority)
+	if len(l.majority) != replicasPerShard-1 && !c.Failed() {
+		c.Fail("shard %d has its other replicas at %v after the move", laggingShard, l.majority)
 	}
 	for range missedAppends {
-		c.await("a write without the survivor", func() bool { return homes[2].append(c.listIn(laggingShard)) })
+		c.Await("a write without the survivor", func() bool { return homes[2].append(c.listIn(laggingShard)) })
 	}
-	if c.failed() {
+	if c.Failed() {
 		return nil
 	}
 	return l
@@ -124,21 +127,21 @@ func (c *cluster) prepareLoss() *loss {
 // declareLost fences the majority, and returns all replicas of its members.
 func (l *loss) declareLost() (fenced placement) {
 	c := l.survivor.cluster
-	c.note("declare-lost", l.majority)
+	c.Note("declare-lost", l.majority)
 	for _, m := range l.majority {
 		m.leaving, m.retired = true, true
 		fenced = append(fenced, m.replicasOnDisk()...)
 	}
 	c.lostReplicas = append(c.lostReplicas, fenced...)
 	remaining := urlsOf(l.majority)
-	c.await("declare_lost to succeed", func() bool {
+	c.Await("declare_lost to succeed", func() bool {
 		r := l.survivor.call("declare-lost "+strings.Join(remaining, " "), recoverLimit)
-		c.logf("declare %v lost: %v", remaining, r)
+		c.Logf("declare %v lost: %v", remaining, r)
 		// A call with an unknown outcome may have removed some of the members.
 		if voters := l.survivor.status().voters; voters != nil {
 			remaining = slices.DeleteFunc(remaining, func(url string) bool { return !slices.Contains(voters, url) })
 		}
-		return r.outcome == ok || len(remaining) == 0
+		return r.outcome == history.OK || len(remaining) == 0
 	})
 	return fenced
 }
@@ -146,12 +149,12 @@ func (l *loss) declareLost() (fenced placement) {
 // awaitRecovered repeats the call until the shard is recovered. A call with an unknown outcome may have done that.
 func (l *loss) awaitRecovered(shard int) {
 	c, mayBeApplied := l.survivor.cluster, false
-	c.await(fmt.Sprint("the recovery of shard ", shard), func() bool {
+	c.Await(fmt.Sprint("the recovery of shard ", shard), func() bool {
 		r := l.survivor.recover(shard)
-		if r.outcome == ok && shard == laggingShard && r.text != l.survivor.url() {
-			c.fail("shard %d goes on from %s, and not from %v", shard, r.text, l.survivor)
+		if r.outcome == history.OK && shard == laggingShard && r.text != l.survivor.url() {
+			c.Fail("shard %d goes on from %s, and not from %v", shard, r.text, l.survivor)
 		}
-		mayBeApplied = mayBeApplied || r.outcome == unknown
-		return r.outcome == ok || mayBeApplied && slices.Contains(c.recovered, shard)
+		mayBeApplied = mayBeApplied || r.outcome == history.Unknown
+		return r.outcome == history.OK || mayBeApplied && slices.Contains(c.recovered, shard)
 	})
 }

@@ -17,6 +17,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"judge/rig"
 )
 
 // The rounds of a run, in seconds. Faults overlap during a round; then all heal, and the cluster must recover.
@@ -33,7 +35,7 @@ type plan struct {
 }
 
 func drawPlan(random *rand.Rand) (p plan) {
-	oneOf := func(choices ...int) int { return pick(random.IntN, choices...) }
+	oneOf := func(choices ...int) int { return rig.Pick(random.IntN, choices...) }
 	logBytes, database := oneOf(1<<10, 4<<10, 16<<10, 64<<10, 256<<10), oneOf(0, 1)
 	p.size, p.hasDatabase = oneOf(3, 5), database == 1
 	p.settings = []string{
@@ -75,10 +77,8 @@ func (p plan) String() string {
 	return fmt.Sprintf("%s, state %s; %s", size, state, strings.Join(names, ", "))
 }
 
-func newRandom(seed uint64) *rand.Rand { return rand.New(rand.NewPCG(seed, 0)) }
-
 func runSeed(c *cluster, seed uint64) (summary string) {
-	random := newRandom(seed)
+	random := rig.NewRandom(seed)
 	p := drawPlan(random)
 	if *sharded {
 		p = p.withShards(random)
@@ -96,11 +96,11 @@ func runSeed(c *cluster, seed uint64) (summary string) {
 		c.awaitRecovery()
 	}
 	var slowest time.Duration
-	for _, seconds := range pick(random.IntN, schedules...) {
-		if c.failed() {
+	for _, seconds := range rig.Pick(random.IntN, schedules...) {
+		if c.Failed() {
 			break
 		}
-		c.runRound(random, p.chosen, c.now()+seconds*time.Second)
+		c.runRound(random, p.chosen, c.Now()+seconds*time.Second)
 		// Members must also catch up while nothing is written.
 		if random.IntN(4) == 0 {
 			c.resting = true
@@ -110,12 +110,12 @@ func runSeed(c *cluster, seed uint64) (summary string) {
 		slowest = max(slowest, c.awaitRecovery())
 	}
 	for _, n := range p.chosen {
-		if n.verify != nil && !c.failed() {
+		if n.verify != nil && !c.Failed() {
 			n.verify(c, random)
 		}
 	}
 	summary = fmt.Sprintf("%v; slowest recovery %.1f s", p, slowest.Seconds())
-	if !c.failed() && len(c.where((*member).isVoter)) >= 3 && random.IntN(2) == 0 {
+	if !c.Failed() && len(c.where((*member).isVoter)) >= 3 && random.IntN(2) == 0 {
 		summary += "; " + c.impairForGood(random)
 	}
 	return summary
@@ -125,28 +125,28 @@ func runSeed(c *cluster, seed uint64) (summary string) {
 func (c *cluster) runRound(random *rand.Rand, chosen []nemesis, end time.Duration) {
 	running := len(chosen)
 	for _, n := range chosen {
-		random := newRandom(random.Uint64())
+		random := rig.NewRandom(random.Uint64())
 		upTo := func(milliseconds ...int) time.Duration {
-			duration := time.Duration(random.IntN(pick(random.IntN, milliseconds...))) * time.Millisecond
-			return min(duration, end-c.now())
+			duration := time.Duration(random.IntN(rig.Pick(random.IntN, milliseconds...))) * time.Millisecond
+			return min(duration, end-c.Now())
 		}
-		hold := c.sleep
+		hold := c.Sleep
 		if slices.Contains(stoppingFamilies, n.name) {
 			hold = c.holdOutage
 		}
-		c.spawn(func() {
-			for c.sleep(upTo(2000)); c.now() < end; c.sleep(upTo(300, 2000, 4000)) {
+		c.Spawn(func() {
+			for c.Sleep(upTo(2000)); c.Now() < end; c.Sleep(upTo(300, 2000, 4000)) {
 				if heal := n.inject(c, random); heal != nil {
 					hold(upTo(200, 2500, 4000, 9000))
-					c.logf("HEAL %s", n.name)
+					c.Logf("HEAL %s", n.name)
 					heal()
 				}
 			}
 			running--
 		})
 	}
-	for c.sleep(end - c.now()); running > 0; {
-		c.sleep(pollInterval)
+	for c.Sleep(end - c.Now()); running > 0; {
+		c.Sleep(rig.PollInterval)
 	}
-	c.logf("HEALED")
+	c.Logf("HEALED")
 }

@@ -10,6 +10,9 @@ import (
 	"regexp"
 	"slices"
 	"strconv"
+
+	"judge/history"
+	"judge/rig"
 )
 
 var sharded = flag.Bool("shards", false, "run clusters with shards")
@@ -38,8 +41,8 @@ type layout struct {
 
 // withShards draws a layout, and leaves out the operations that shards lack.
 func (p plan) withShards(random *rand.Rand) plan {
-	p.shards = pick(random.IntN, 1, 2, 5, 16)
-	p.raftThreads = min(pick(random.IntN, 1, 3), p.shards)
+	p.shards = rig.Pick(random.IntN, 1, 2, 5, 16)
+	p.raftThreads = min(rig.Pick(random.IntN, 1, 3), p.shards)
 	p.chosen = slices.DeleteFunc(p.chosen, func(n nemesis) bool { return slices.Contains(operationsWithoutShards, n.name) })
 	return p
 }
@@ -73,7 +76,7 @@ func (l layout) listIn(shard int) int {
 // shardOfGroup takes a match of shardPrefix.
 func shardOfGroup(prefix string) (shard int) {
 	_, err := fmt.Sscanf(prefix, "shard %d:", &shard)
-	must(err)
+	rig.Must(err)
 	return shard
 }
 
@@ -117,7 +120,7 @@ func (m *member) probeShards(served map[int]bool) string {
 
 // probeHealth returns what the member reports to be wrong with the shards, or "".
 func (m *member) probeHealth() string {
-	if r := m.call("unhealthy", readLimit); r.outcome != ok {
+	if r := m.call("unhealthy", readLimit); r.outcome != history.OK {
 		return "reports no health of its shards"
 	} else if r.text != "" {
 		return "has the shards " + r.text

@@ -8,6 +8,9 @@ import (
 	"math/rand/v2"
 	"slices"
 	"time"
+
+	"judge/history"
+	"judge/rig"
 )
 
 var spread = flag.Bool("spread", false, "run clusters with spread shards")
@@ -47,7 +50,7 @@ const (
 func (p plan) withSpreadShards(random *rand.Rand) plan {
 	p = p.withShards(random)
 	p.isSpread = true
-	p.zones = pick(random.IntN, 0, 0, 3, 4)
+	p.zones = rig.Pick(random.IntN, 0, 0, 3, 4)
 	size := spreadMembersMin + random.IntN(spreadMembersMax-spreadMembersMin+1)
 	// Half the calls of a smaller cluster, which leaves CPU time for the relay and for writeAcrossMove.
 	p.pace = 2 * p.pace * time.Duration(size) / time.Duration(p.size)
@@ -66,32 +69,32 @@ func (m *member) zone() string {
 	if m.cluster.zones == 0 {
 		return m.String()
 	}
-	return fmt.Sprint("zone-", m.number%m.cluster.zones)
+	return fmt.Sprint("zone-", m.Number%m.cluster.zones)
 }
 
 // changeSpreadMembership lets a member join, leave, die or stay away for too long, or removes a dead one.
-func changeSpreadMembership(c *cluster, random *rand.Rand) heal {
+func changeSpreadMembership(c *cluster, random *rand.Rand) rig.Heal {
 	m, free, dead := c.victim(random), c.free(), c.dead()
 	canAdd := len(free) > 0 && len(c.current()) < spreadMembersMax
 	canGo := m.isVoter() && !m.isMoving() && len(c.where((*member).isVoter)) > spreadMembersMin
 	switch {
 	case !c.bootstrapped:
 	case random.IntN(12) == 0:
-		c.note("absence", m)
-		heal := pick(random.IntN, m.kill, m.pause)()
-		c.holdOutage(between(random, absenceMin, absenceMax))
+		c.Note("absence", m)
+		heal := rig.Pick(random.IntN, m.kill, m.pause)()
+		c.holdOutage(rig.Between(random, absenceMin, absenceMax))
 		heal()
 	case len(dead) > 0 && random.IntN(5) == 0:
-		c.note("remove-dead", dead[0])
+		c.Note("remove-dead", dead[0])
 		dead[0].remove()
 	case canAdd && (!canGo || random.IntN(3) == 0):
-		m = pick(random.IntN, free...)
-		c.note("add", m)
+		m = rig.Pick(random.IntN, free...)
+		c.Note("add", m)
 		m.add()
 	case canGo && c.canSpareVoter(true) && random.IntN(3) == 0:
 		m.die()
 	case canGo && c.canSpareVoter(false):
-		c.note("remove", m)
+		c.Note("remove", m)
 		m.remove()
 	}
 	return nil
@@ -99,7 +102,7 @@ func changeSpreadMembership(c *cluster, random *rand.Rand) heal {
 
 // die destroys the member and its disk. The cluster is not notified.
 func (m *member) die() {
-	m.cluster.note("death", m)
+	m.cluster.Note("death", m)
 	m.current = false
 	m.wipe()()
 }
@@ -117,7 +120,7 @@ func (m *member) writeAcrossMove(shard int) {
 		return
 	}
 	m.writesAcrossMove = true
-	c.spawn(func() {
+	c.Spawn(func() {
 		m.burst(c.listIn(shard), pacedAppends, pacedGap)
 		m.writesAcrossMove = false
 	})
@@ -125,8 +128,8 @@ func (m *member) writeAcrossMove(shard int) {
 
 // collectTally adds the server's counts to those of the run.
 func (m *member) collectTally() {
-	if r := m.call("tally", readLimit); r.outcome == ok {
+	if r := m.call("tally", readLimit); r.outcome == history.OK {
 		numbers := r.numbers()
-		m.cluster.coverage.add(counts{relayedCalls: numbers[0], burstsAcrossMoves: numbers[1]})
+		m.cluster.Coverage.Add(rig.Counts{relayedCalls: numbers[0], burstsAcrossMoves: numbers[1]})
 	}
 }

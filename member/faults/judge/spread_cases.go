@@ -6,6 +6,9 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	"judge/history"
+	"judge/rig"
 )
 
 // These always run with spread shards.
@@ -18,7 +21,7 @@ func (c *cluster) startSix(l layout) bool {
 	c.start(6, fmt.Sprint("LOG_BYTES=", 64<<10))
 	c.startClients(200 * time.Millisecond)
 	c.awaitRecovery()
-	return !c.failed()
+	return !c.Failed()
 }
 
 // loseMember destroys the leader of the root group, so the repair also needs a new planner. Every shard must get three
@@ -35,7 +38,7 @@ func loseMember(c *cluster) string {
 	lost := len(c.placed.at(victim))
 	victim.die()
 	recovery := c.awaitRecovery()
-	c.await("a backup", func() bool { return c.randomMember().backUp().outcome == ok })
+	c.Await("a backup", func() bool { return c.randomMember().backUp().outcome == history.OK })
 	return fmt.Sprintf("%d replicas lost, and replaced after %.1f s", lost, recovery.Seconds())
 }
 
@@ -52,8 +55,8 @@ func cutOffZone(c *cluster) string {
 	}
 	before := c.placed
 	checkPlacement := func() {
-		if now := c.placementOnDisk(); !c.failed() && !slices.Equal(now, before) {
-			c.fail("replicas have moved: %v are new, and %v are gone", now.without(before), before.without(now))
+		if now := c.placementOnDisk(); !c.Failed() && !slices.Equal(now, before) {
+			c.Fail("replicas have moved: %v are new, and %v are gone", now.without(before), before.without(now))
 		}
 	}
 	c.repeat(100*time.Millisecond, checkPlacement)
@@ -63,21 +66,21 @@ func cutOffZone(c *cluster) string {
 	awaitService := func() {
 		for _, m := range outside {
 			served := map[int]bool{}
-			c.await("every shard to serve at "+m.String(), func() bool { return m.probeShards(served) == "" })
+			c.Await("every shard to serve at "+m.String(), func() bool { return m.probeShards(served) == "" })
 		}
 	}
-	c.note("partition", inside, "and", outside)
-	began := c.now()
-	heal := c.filterBothWays(dropAll, inside, outside)
-	c.await("a dropped packet in each direction", c.everyRuleHasMatched)
+	c.Note("partition", inside, "and", outside)
+	began := c.Now()
+	heal := c.FilterBothWays(rig.DropAll, inside, outside)
+	c.Await("a dropped packet in each direction", c.EveryRuleHasMatched)
 	awaitService()
-	served := c.now() - began
+	served := c.Now() - began
 	// Without a leader the root group could move nothing anyway.
-	c.await("a new leader of the root group", func() bool { return slices.Contains(urlsOf(outside), outside[0].status().leader) })
-	c.sleep(replaceAfter * 3 / 2)
+	c.Await("a new leader of the root group", func() bool { return slices.Contains(urlsOf(outside), outside[0].status().leader) })
+	c.Sleep(replaceAfter * 3 / 2)
 	awaitService()
 	heal()
-	lasted := c.now() - began
+	lasted := c.Now() - began
 	c.awaitRecovery()
 	checkPlacement()
 	return fmt.Sprintf("cut off for %.1f s, all shards served after %.1f s", lasted.Seconds(), served.Seconds())

@@ -6,10 +6,11 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"strconv"
 	"strings"
 	"syscall"
 	"time"
+
+	"judge/rig"
 )
 
 const (
@@ -21,44 +22,37 @@ const (
 )
 
 // The files on a volume: see ../src/main.rs.
-func (m *member) volume() string   { return dataDirectory + "/" + m.String() }
-func (m *member) bulkFile() string { return m.volume() + "/bulk" }
+func (m *member) bulkFile() string { return m.Volume() + "/bulk" }
 
-func (m *member) dataPath(name string) string { return m.volume() + "/data/" + name }
-
-func (m *member) mountVolume() {
-	must(os.Mkdir(m.volume(), 0o700))
-	must(syscall.Mount("volume", m.volume(), "tmpfs", 0, "size="+strconv.Itoa(volumeBytes)))
-	must(os.WriteFile(m.bulkFile(), nil, 0o600))
-}
+func (m *member) dataPath(name string) string { return m.Volume() + "/data/" + name }
 
 // deleteData leaves the faults of the volume as they are. Like an operator, it first reads the replicas that were set aside.
 func (m *member) deleteData() {
 	m.readSetAside()
-	must(os.RemoveAll(m.volume() + "/data"))
-	must(os.RemoveAll(m.volume() + "/database"))
+	rig.Must(os.RemoveAll(m.Volume() + "/data"))
+	rig.Must(os.RemoveAll(m.Volume() + "/database"))
 }
 
 // crowd lets the state take all of the volume but roomBytes, so that its snapshots do not fit. The state shrinks as the log
 // grows, so the member must not stop.
-func (m *member) crowd() heal {
+func (m *member) crowd() rig.Heal {
 	size, isCrowded := max(volumeBytes-roomBytes-m.keptBytes(), 0), true
 	allocate(m.bulkFile(), size)
-	m.cluster.spawn(func() {
-		for ; isCrowded; m.cluster.sleep(roomInterval) {
+	m.cluster.Spawn(func() {
+		for ; isCrowded; m.cluster.Sleep(roomInterval) {
 			size = min(size, max(volumeBytes-roomBytes-m.keptBytes(), 0))
-			must(os.Truncate(m.bulkFile(), size))
+			rig.Must(os.Truncate(m.bulkFile(), size))
 		}
 	})
 	return func() {
 		isCrowded = false
-		must(os.Truncate(m.bulkFile(), 0))
+		rig.Must(os.Truncate(m.bulkFile(), 0))
 	}
 }
 
 // keptBytes is the size of the member's files, apart from those that it is still writing.
 func (m *member) keptBytes() (bytes int64) {
-	must(filepath.Walk(m.volume(), func(path string, info fs.FileInfo, err error) error {
+	rig.Must(filepath.Walk(m.Volume(), func(path string, info fs.FileInfo, err error) error {
 		// The member deletes files meanwhile.
 		if err == nil && !info.IsDir() && path != m.bulkFile() && !strings.HasSuffix(path, ".part") {
 			bytes += info.Size()
@@ -69,14 +63,14 @@ func (m *member) keptBytes() (bytes int64) {
 }
 
 // fill takes all space that is free now, and soon after that all that becomes free. The member may stop.
-func (m *member) fill() heal {
-	path, size := m.volume()+"/filler", int64(0)
+func (m *member) fill() rig.Heal {
+	path, size := m.Volume()+"/filler", int64(0)
 	m.isFull, m.wasFull = true, true
 	isFilling := true
-	m.cluster.spawn(func() {
-		for ; isFilling; m.cluster.sleep(roomInterval) {
+	m.cluster.Spawn(func() {
+		for ; isFilling; m.cluster.Sleep(roomInterval) {
 			var volume syscall.Statfs_t
-			must(syscall.Statfs(m.volume(), &volume))
+			rig.Must(syscall.Statfs(m.Volume(), &volume))
 			if more := size + int64(volume.Bavail)*volume.Bsize; more > size && allocate(path, more) {
 				size = more
 			}
@@ -84,14 +78,14 @@ func (m *member) fill() heal {
 	})
 	return func() {
 		isFilling, m.isFull = false, false
-		must(os.RemoveAll(path))
+		rig.Must(os.RemoveAll(path))
 	}
 }
 
 // allocate extends a file, and reports whether there was room. The member may just have taken it.
 func allocate(path string, size int64) bool {
 	file, err := os.OpenFile(path, os.O_CREATE|os.O_WRONLY, 0o600)
-	must(err)
+	rig.Must(err)
 	defer file.Close()
 	for {
 		// The signals of Go's scheduler interrupt it.

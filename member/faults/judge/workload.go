@@ -7,13 +7,25 @@ import (
 	"math/rand/v2"
 	"strings"
 	"time"
+
+	"judge/history"
+	"judge/rig"
 )
+
+// Keys 1 to listCount are lists, and higher keys are registers. Key 0 is the server's summary of all writes: the
+// index and the time of the last one, and a digest. Each shard has its own, which a dump has at the key -shard.
+const summaryKey = 0
+
+// A run with shards may raise it before its first operation.
+var listCount = 4
+
+func isList(key int) bool { return 1 <= key && key <= listCount }
 
 // Clients move on to a new register after this time, which keeps Porcupine's searches short.
 const registerLifetime = 2 * time.Second
 
 type workload struct {
-	history []*operation
+	history []*history.Operation
 	// The last value that was given to a write, and the last that a client has seen in a register.
 	lastValue, lastSeen int
 	// The clients of startClients make no calls.
@@ -23,91 +35,91 @@ type workload struct {
 }
 
 func randomList() int            { return 1 + rand.IntN(listCount) }
-func (c *cluster) register() int { return listCount + 1 + int(c.now()/registerLifetime) }
+func (c *cluster) register() int { return listCount + 1 + int(c.Now()/registerLifetime) }
 
 // begin records an operation, whose outcome is unknown until finish.
-func (m *member) begin(op operation) *operation {
+func (m *member) begin(op history.Operation) *history.Operation {
 	c := m.cluster
 	if c.closed {
 		// The final state must contain no write that the history lacks, so this client stops here.
-		c.unlocked(func() { select {} })
+		c.Unlocked(func() { select {} })
 	}
-	if op.kind != getOp {
+	if op.Kind != history.Get {
 		c.lastValue++
-		op.value = c.lastValue
+		op.Value = c.lastValue
 	}
-	op.member, op.called, op.outcome = m.number, c.now(), unknown
+	op.Member, op.Called, op.Outcome = m.Number, c.Now(), history.Unknown
 	c.history = append(c.history, &op)
 	return &op
 }
 
 // finish records a response, and reports whether it is a success.
-func (c *cluster) finish(op *operation, r response) bool {
-	op.returned, op.outcome = c.now(), r.outcome
-	if c.shards > 0 && r.outcome == refused && r.text != noConnection {
-		c.logf("m%d REFUSED %s in shard %d: %s", op.member, op.kind, c.shardOf(op.key), r.text)
+func (c *cluster) finish(op *history.Operation, r response) bool {
+	op.Returned, op.Outcome = c.Now(), r.outcome
+	if c.shards > 0 && r.outcome == history.Refused && r.text != noConnection {
+		c.Logf("m%d REFUSED %s in shard %d: %s", op.Member, op.Kind, c.shardOf(op.Key), r.text)
 	}
-	if r.outcome != ok {
+	if r.outcome != history.OK {
 		return false
 	}
-	switch numbers := r.numbers(); op.kind {
-	case getOp:
-		op.found, op.length = numbers[0], numbers[1]
-	case appendOp:
-		op.length = numbers[0]
+	switch numbers := r.numbers(); op.Kind {
+	case history.Get:
+		op.Found, op.Length = numbers[0], numbers[1]
+	case history.Append:
+		op.Length = numbers[0]
 	default:
-		op.found = numbers[0]
+		op.Found = numbers[0]
 	}
-	if op.kind == putOp || op.kind == casOp && op.found == op.expected {
-		c.lastSeen = op.value
-	} else if !isList(op.key) {
-		c.lastSeen = op.found
+	if op.Kind == history.Put || op.Kind == history.CAS && op.Found == op.Expected {
+		c.lastSeen = op.Value
+	} else if !isList(op.Key) {
+		c.lastSeen = op.Found
 	}
 	return true
 }
 
 // closeHistory returns the operations so far. Those in flight stay unknown.
-func (c *cluster) closeHistory() (history []operation) {
+func (c *cluster) closeHistory() (ops []history.Operation) {
 	c.closed = true
 	for _, op := range c.history {
-		history = append(history, *op)
+		ops = append(ops, *op)
 	}
-	return history
+	return ops
 }
 
 func (m *member) get(key int) bool {
-	op := m.begin(operation{kind: getOp, key: key})
+	op := m.begin(history.Operation{Kind: history.Get, Key: key})
 	return m.cluster.finish(op, m.call(fmt.Sprint("get ", key), readLimit))
 }
 
 func (m *member) put(key int) bool {
-	op := m.begin(operation{kind: putOp, key: key})
-	return m.cluster.finish(op, m.call(fmt.Sprint("put ", key, op.value), writeLimit))
+	op := m.begin(history.Operation{Kind: history.Put, Key: key})
+	return m.cluster.finish(op, m.call(fmt.Sprint("put ", key, op.Value), writeLimit))
 }
 
 func (m *member) cas(key, expected int) bool {
-	op := m.begin(operation{kind: casOp, key: key, expected: expected})
-	return m.cluster.finish(op, m.call(fmt.Sprint("cas ", key, op.value, expected), writeLimit))
+	op := m.begin(history.Operation{Kind: history.CAS, Key: key, Expected: expected})
+	return m.cluster.finish(op, m.call(fmt.Sprint("cas ", key, op.Value, expected), writeLimit))
 }
 
 func (m *member) append(key int) bool {
-	op := m.begin(operation{kind: appendOp, key: key})
-	return m.cluster.finish(op, m.call(fmt.Sprint("append ", key, op.value), writeLimit))
+	op := m.begin(history.Operation{Kind: history.Append, Key: key})
+	return m.cluster.finish(op, m.call(fmt.Sprint("append ", key, op.Value), writeLimit))
 }
 
 // appendPadded makes a write that is larger by so many bytes.
 func (m *member) appendPadded(key, bytes int) bool {
-	op := m.begin(operation{kind: appendOp, key: key})
-	return m.cluster.finish(op, m.call(fmt.Sprint("append-padded ", key, op.value, bytes), *patience))
+	op := m.begin(history.Operation{Kind: history.Append, Key: key})
+	return m.cluster.finish(op, m.call(fmt.Sprint("append-padded ", key, op.Value, bytes), *rig.Patience))
 }
 
 // burst makes appends that do not wait for each other, with a gap between their calls.
 func (m *member) burst(key, count int, gap time.Duration) {
 	request, id := fmt.Sprint("burst ", key, gap.Milliseconds()), m.cluster.lastValue+1
-	ops := make([]*operation, count)
+	ops := make([]*history.Operation, count)
 	for i := range ops {
-		ops[i] = m.begin(operation{kind: appendOp, key: key, burst: id})
-		request += fmt.Sprint(" ", ops[i].value)
+		ops[i] = m.begin(history.Operation{Kind: history.Append, Key: key, Burst: id})
+		request += fmt.Sprint(" ", ops[i].Value)
 	}
 	// A failure of the connection is one response for all.
 	lines := strings.Split(m.exchange(request, writeLimit), "\t")
@@ -119,18 +131,18 @@ func (m *member) burst(key, count int, gap time.Duration) {
 // appendOnce repeats a write_once at random members until it is applied. Most attempts are abandoned early, so that
 // they race with the next one.
 func (c *cluster) appendOnce(client string, number int) {
-	op := c.randomMember().begin(operation{kind: appendOp, key: randomList()})
-	request := fmt.Sprintf("append-once %d %d %s %d", op.key, op.value, client, number)
-	for ; !c.resting && !c.closed; c.sleep(pollInterval) {
+	op := c.randomMember().begin(history.Operation{Kind: history.Append, Key: randomList()})
+	request := fmt.Sprintf("append-once %d %d %s %d", op.Key, op.Value, client, number)
+	for ; !c.resting && !c.closed; c.Sleep(rig.PollInterval) {
 		m := c.randomMember()
-		r := m.call(request, pick(rand.IntN, time.Millisecond, 50*time.Millisecond, time.Second))
+		r := m.call(request, rig.Pick(rand.IntN, time.Millisecond, 50*time.Millisecond, time.Second))
 		switch {
-		case r.outcome == ok || r.outcome == appliedBefore:
-			op.member = m.number
+		case r.outcome == history.OK || r.outcome == history.AppliedBefore:
+			op.Member = m.Number
 			c.finish(op, r)
 			return
 		case r.text == "UnknownClient" || r.text == "OldNumber":
-			c.fail("%v has forgotten or confused a client: %v: %v", m, op, r)
+			c.Fail("%v has forgotten or confused a client: %v: %v", m, op, r)
 			return
 		}
 	}
@@ -138,8 +150,8 @@ func (c *cluster) appendOnce(client string, number int) {
 
 // repeat starts a client that takes a step, and then pauses for the pace on average.
 func (c *cluster) repeat(pace time.Duration, step func()) {
-	c.spawn(func() {
-		for ; !c.closed; c.sleep(pace/2 + rand.N(pace)) {
+	c.Spawn(func() {
+		for ; !c.closed; c.Sleep(pace/2 + rand.N(pace)) {
 			if !c.resting {
 				step()
 			}
@@ -153,7 +165,7 @@ func (m *member) repeat(pace time.Duration, step func()) {
 		if m.ready {
 			step()
 		} else {
-			m.cluster.sleep(200 * time.Millisecond)
+			m.cluster.Sleep(200 * time.Millisecond)
 		}
 	})
 }
@@ -161,7 +173,7 @@ func (m *member) repeat(pace time.Duration, step func()) {
 // startClients starts three clients at each address, and two that move between members.
 func (c *cluster) startClients(pace time.Duration) {
 	for _, m := range c.members {
-		m.repeat(pace, func() { m.get(pick(rand.IntN, c.register(), randomList())) })
+		m.repeat(pace, func() { m.get(rig.Pick(rand.IntN, c.register(), randomList())) })
 		m.repeat(8*pace, func() { m.burst(randomList(), 1+rand.IntN(10), 0) })
 		m.repeat(pace, func() {
 			if rand.IntN(2) == 0 {
@@ -178,7 +190,7 @@ func (c *cluster) startClients(pace time.Duration) {
 		var client response
 		var number int
 		c.repeat(pace, func() {
-			if client.outcome != ok {
+			if client.outcome != history.OK {
 				client = c.randomMember().call("new-client", writeLimit)
 				return
 			}

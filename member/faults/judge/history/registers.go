@@ -1,6 +1,6 @@
 // The model of a register.
 
-package main
+package history
 
 import (
 	"slices"
@@ -12,10 +12,10 @@ import (
 var registerModel = porcupine.Model{
 	Init: func() any { return 0 },
 	Step: func(state, input, _ any) (bool, any) {
-		value, op := state.(int), input.(operation)
-		isLegal := op.outcome == unknown || op.found == value
-		if op.kind == putOp || op.kind == casOp && op.expected == value {
-			return isLegal, op.value
+		value, op := state.(int), input.(Operation)
+		isLegal := op.Outcome == Unknown || op.Kind == Set || op.Found == value
+		if op.Kind == Put || op.Kind == Set || op.Kind == CAS && op.Expected == value {
+			return isLegal, op.Value
 		}
 		return isLegal, value
 	},
@@ -25,21 +25,21 @@ var registerModel = porcupine.Model{
 //
 // Each write with an unknown outcome doubles the search. Values are unique, so a write whose value no operation has
 // observed can be taken for one that was never applied.
-func registerSteps(ops []operation) (steps []porcupine.Operation) {
+func registerSteps(ops []Operation) (steps []porcupine.Operation) {
 	observed := map[int]bool{}
 	for _, op := range ops {
-		if op.outcome == ok {
-			observed[op.found] = true
+		if op.Outcome == OK {
+			observed[op.Found] = true
 		}
 	}
 	// A cas whose value was observed has itself observed what it expected, which is the value of an earlier write.
 	for _, op := range slices.Backward(ops) {
-		if op.kind == casOp && observed[op.value] {
-			observed[op.expected] = true
+		if op.Kind == CAS && observed[op.Value] {
+			observed[op.Expected] = true
 		}
 	}
 	for _, op := range ops {
-		if op.outcome == ok || op.outcome == unknown && op.kind != getOp && observed[op.value] {
+		if op.Outcome == OK || op.Outcome == Unknown && op.Kind != Get && observed[op.Value] {
 			steps = append(steps, step(op, op))
 		}
 	}

@@ -1,6 +1,6 @@
 // The model of a list. Responses and the final state reveal the order of appends, so Porcupine need not search for it.
 
-package main
+package history
 
 import (
 	"maps"
@@ -28,7 +28,7 @@ var listModel = porcupine.Model{
 }
 
 // listSteps complains about lost, doubled, invented and reordered appends, and returns the steps for Porcupine.
-func listSteps(ops []operation, final *dump, v *verdict) (steps []porcupine.Operation) {
+func listSteps(ops []Operation, final *Dump, v *Verdict) (steps []porcupine.Operation) {
 	positions := findPositions(ops, final, v)
 	// Without a final state, appends that no client has observed leave gaps. The model counts only the others.
 	ranks := map[int]int{}
@@ -37,56 +37,56 @@ func listSteps(ops []operation, final *dump, v *verdict) (steps []porcupine.Oper
 	}
 	unexplained, lastOfBurst := maps.Clone(positions), map[int]int{}
 	for _, op := range ops {
-		position, isApplied := positions[op.value]
+		position, isApplied := positions[op.Value]
 		switch {
-		case op.kind == getOp:
-			if op.outcome == ok {
-				steps = append(steps, step(op, listStep{false, ranks[op.length]}))
+		case op.Kind == Get:
+			if op.Outcome == OK {
+				steps = append(steps, step(op, listStep{false, ranks[op.Length]}))
 			}
 		case !isApplied:
-			if op.outcome == appliedBefore && final != nil {
+			if op.Outcome == AppliedBefore && final != nil {
 				v.complain("an acknowledged append is lost: %v", op)
 			}
-		case op.outcome == refused:
+		case op.Outcome == Refused:
 			v.complain("a refused append was applied: %v", op)
-		case op.burst != 0 && position < lastOfBurst[op.burst]:
+		case op.Burst != 0 && position < lastOfBurst[op.Burst]:
 			v.complain("an append has overtaken an earlier one of its burst: %v", op)
 		default:
-			lastOfBurst[op.burst] = position
+			lastOfBurst[op.Burst] = position
 			steps = append(steps, step(op, listStep{true, ranks[position]}))
 		}
-		delete(unexplained, op.value)
+		delete(unexplained, op.Value)
 	}
 	for value := range unexplained {
-		v.complain("list %d has the value %d, which no client has appended", ops[0].key, value)
+		v.complain("list %d has the value %d, which no client has appended", ops[0].Key, value)
 	}
 	return steps
 }
 
 // findPositions returns the position of each observed value, counted from 1. All observations must agree.
-func findPositions(ops []operation, final *dump, v *verdict) map[int]int {
-	key, positions, values := ops[0].key, map[int]int{}, map[int]int{}
+func findPositions(ops []Operation, final *Dump, v *Verdict) map[int]int {
+	key, positions, values := ops[0].Key, map[int]int{}, map[int]int{}
 	observe := func(value, position int) {
 		if other, isKnown := positions[value]; isKnown && other != position {
 			v.complain("list %d has the value %d at both %d and %d: it was doubled or moved", key, value, other, position)
 		} else if other, isKnown := values[position]; isKnown && other != value {
 			v.complain("list %d has both %d and %d at position %d: one was lost", key, other, value, position)
-		} else if final != nil && position > len(final.lists[key]) {
+		} else if final != nil && position > len(final.Lists[key]) {
 			v.complain("list %d has lost the value %d at position %d", key, value, position)
 		} else {
 			positions[value], values[position] = position, value
 		}
 	}
 	if final != nil {
-		for i, value := range final.lists[key] {
+		for i, value := range final.Lists[key] {
 			observe(value, i+1)
 		}
 	}
 	for _, op := range ops {
-		if op.outcome == ok && op.kind == appendOp {
-			observe(op.value, op.length)
-		} else if op.outcome == ok && op.length > 0 {
-			observe(op.found, op.length)
+		if op.Outcome == OK && op.Kind == Append {
+			observe(op.Value, op.Length)
+		} else if op.Outcome == OK && op.Length > 0 {
+			observe(op.Found, op.Length)
 		}
 	}
 	return positions
