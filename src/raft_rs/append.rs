@@ -6,12 +6,15 @@
 
 use std::mem;
 
-use ::raft::eraftpb::{Entry, EntryType, Message, MessageType};
+use ::raft::eraftpb::{Entry, Message, MessageType};
 use ::raft::util::entry_approximate_size;
 use ::raft::{Error, Progress, ProgressState, Raft, StateRole, Storage};
 
-use super::codec::entry_type;
-use super::shared::{defer, is_append, last_index, may_defer};
+use super::commit_index::is_change;
+use super::shared::{
+    add_sharer, clear_sharers, defer, first_index, is_append, is_deferred, is_replicating, is_sharer,
+    last_index, sharers,
+};
 
 /// Only the last so many waiting messages per follower are searched, so that a proposal takes constant time.
 const SEARCHED_PER_FOLLOWER: usize = 8;
@@ -28,21 +31,25 @@ pub(super) fn append<T: Storage>(raft: &mut Raft<T>, mut proposal: Message) -> :
     let bytes_max = raft.max_msg_size.min(SHARED_BYTES_MAX);
     let is_one_message = proposal.entries.len() == 1 || bytes as u64 <= bytes_max;
     let fits_with_unsaved = (raft.raft_log.unstable.entries_size + bytes) as u64 <= bytes_max;
-    let log_term = raft.raft_log.last_term();
     if !raft.append_entry(proposal.mut_entries()) {
         return Err(Error::ProposalDropped);
     }
-    if fits_with_unsaved && extend_waiting(raft, &proposal.entries) {
-        return Ok(());
+    if !(fits_with_unsaved && extend_waiting(raft, &proposal.entries)) {
+        if is_one_message {
+            begin_deferred(raft, proposal.entries[0].index - 1);
+        }
+        send_to_the_others(raft);
     }
-    if is_one_message {
-        begin_deferred(raft, proposal.entries[0].index - 1, log_term);
-    }
+    // Each follower is a sharer again once these entries have passed `take_shared`.
+    clear_sharers(raft);
+    Ok(())
+}
+
+fn send_to_the_others<T: Storage>(raft: &mut Raft<T>) {
     let last = raft.raft_log.last_index();
     let lacks = |(id, it): &(&u64, &Progress)| **id != raft.id && it.next_idx <= last && !it.is_paused();
     let others: Vec<u64> = raft.prs().iter().filter(lacks).map(|(id, _)| *id).collect();
     others.into_iter().for_each(|id| raft.send_append(id));
-    Ok(())
 }
 
 /// True if raft-rs would only append the entries of this proposal, and send them.
@@ -52,7 +59,7 @@ fn is_appended_as_it_is<T: Storage>(raft: &Raft<T>, proposal: &Message) -> bool 
         && raft.prs().get(raft.id).is_some()
         && proposal.term == 0
         && !proposal.entries.is_empty()
-        && proposal.entries.iter().all(|entry| entry_type(entry) == EntryType::EntryNormal as i32)
+        && !proposal.entries.iter().any(is_change)
 }
 
 /// Adds `entries` to the appends that wait in the node. Returns true if every follower has one that takes them.
@@ -62,9 +69,10 @@ fn extend_waiting<T: Storage>(raft: &mut Raft<T>, entries: &[Entry]) -> bool {
     let saved = raft.raft_log.unstable.offset - 1;
     let (mut waiting, mut extended) = (mem::take(&mut raft.msgs), 0);
     for message in waiting.iter_mut().rev().take(followers * SEARCHED_PER_FOLLOWER) {
-        if is_append(message) && message.term == raft.term && message.index >= saved {
+        if is_append(message) && message.term == raft.term && first_index(message) > saved {
+            let may_defer = is_deferred(message) || is_sharer(raft, message.to);
             let progress = raft.mut_prs().get_mut(message.to);
-            if progress.is_some_and(|progress| extend(message, progress, entries)) {
+            if progress.is_some_and(|progress| extend(message, progress, entries, may_defer)) {
                 message.commit = raft.raft_log.committed;
                 extended += 1;
             }
@@ -78,19 +86,19 @@ fn extend_waiting<T: Storage>(raft: &mut Raft<T>, entries: &[Entry]) -> bool {
 }
 
 /// Adds `entries` to a waiting append, if they are the next ones that its follower gets.
-fn extend(append: &mut Message, progress: &mut Progress, entries: &[Entry]) -> bool {
+fn extend(append: &mut Message, progress: &mut Progress, entries: &[Entry], may_defer: bool) -> bool {
     let (first, last) = (entries[0].index, entries[entries.len() - 1].index);
     let is_next = progress.next_idx == first && last_index(append) + 1 == first;
     if !is_next || progress.state != ProgressState::Replicate {
         return false;
     }
     // An append counts against `max_inflight_msgs` once, when it gets its first entry.
-    match (append.index + 1 == first, progress.is_paused()) {
+    match (first_index(append) == first, progress.is_paused()) {
         (true, true) => return false,
         (true, false) => progress.update_state(last),
         (false, _) => progress.optimistic_update(last),
     }
-    if append.entries.is_empty() && may_defer(progress) {
+    if may_defer && append.entries.is_empty() && is_replicating(progress) {
         defer(append, last);
     } else {
         entries.iter().for_each(|entry| append.mut_entries().push(entry.clone()));
@@ -98,17 +106,24 @@ fn extend(append: &mut Message, progress: &mut Progress, entries: &[Entry]) -> b
     true
 }
 
-/// Gives each follower that was sent all entries up to `index` a deferred append with the rest of the log.
-fn begin_deferred<T: Storage>(raft: &mut Raft<T>, index: u64, log_term: u64) {
+/// Gives each sharer that was sent all entries up to `index` a deferred append with the rest of the log.
+fn begin_deferred<T: Storage>(raft: &mut Raft<T>, index: u64) {
     let last = raft.raft_log.last_index();
     let (from, term, commit) = (raft.id, raft.term, raft.raft_log.committed);
+    let members = raft.prs().iter().len();
     let mut waiting = mem::take(&mut raft.msgs);
-    waiting.reserve(raft.prs().iter().len());
-    for (&to, progress) in raft.mut_prs().iter_mut() {
-        if may_defer(progress) && progress.next_idx == index + 1 && !progress.is_paused() {
+    // A follower whose previous append is deferred, and full, stays a sharer.
+    for message in waiting.iter().rev().take(members * SEARCHED_PER_FOLLOWER) {
+        if is_deferred(message) && message.index == index {
+            add_sharer(raft, message.to);
+        }
+    }
+    waiting.reserve(members);
+    for to in Vec::from_iter(sharers(raft)) {
+        let Some(progress) = raft.mut_prs().get_mut(to) else { continue };
+        if is_replicating(progress) && progress.next_idx == index + 1 && !progress.is_paused() {
             progress.update_state(last);
-            let append =
-                waiting.push_mut(Message { to, from, term, log_term, index, commit, ..Message::default() });
+            let append = waiting.push_mut(Message { to, from, term, index, commit, ..Message::default() });
             append.set_msg_type(MessageType::MsgAppend);
             defer(append, last);
         }

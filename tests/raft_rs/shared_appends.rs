@@ -1,10 +1,10 @@
 //! Followers that are in step share one append, and get the same messages as without that.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use raft::eraftpb::{ConfState, Entry, EntryType, Message, MessageType};
 use raft::storage::MemStorage;
-use raft::{Config, RawNode, StateRole, Storage as _};
+use raft::{Config, Progress, RawNode, StateRole, Storage as _};
 use raftring::internals::take_shared;
 use raftring::raft_rs::{
     apply_conf_change, from_raft_rs, propose, propose_all, propose_conf_change_v2, step,
@@ -21,12 +21,18 @@ const MEMBERS: u64 = 6;
 
 const LARGE: u64 = 1 << 20;
 
+/// Decides by its messages whether a batch passes `take_shared`.
+type Way = fn(&[Message]) -> bool;
+
+const ALWAYS: Way = |_| true;
+const NEVER: Way = |_| false;
+
 struct Cluster {
     nodes: Vec<RawNode<MemStorage>>,
     /// The messages on their way to each member.
     arriving: Vec<VecDeque<Message>>,
-    /// The members pass their messages through `take_shared`, as `send` does.
-    shares: bool,
+    /// Which batches of messages the members pass through `take_shared`, as `send` does.
+    shares: Way,
     /// How many appends were spared by sharing.
     spared: usize,
     /// All messages that were sent, by receiver.
@@ -34,7 +40,7 @@ struct Cluster {
 }
 
 impl Cluster {
-    fn start(settings: &Config, shares: bool) -> Self {
+    fn start(settings: &Config, shares: Way) -> Self {
         let node = |id| {
             let members =
                 ConfState { voters: vec![1, 2, 3, 4], learners: vec![5, 6], ..ConfState::default() };
@@ -57,7 +63,8 @@ impl Cluster {
 
     fn send(&mut self, at: usize, mut messages: Vec<Message>) {
         let mut all = Vec::new();
-        for shared in if self.shares { take_shared(&mut self.nodes[at], &mut messages) } else { Vec::new() } {
+        let shares = (self.shares)(&messages);
+        for shared in if shares { take_shared(&mut self.nodes[at], &mut messages) } else { Vec::new() } {
             self.spared += (shared.to.len() - 1) * shared.appends.len();
             for &to in &shared.to {
                 all.extend(shared.appends.iter().map(|append| Message { to, ..append.clone() }));
@@ -115,6 +122,11 @@ impl Cluster {
 
     fn logs(&self) -> Vec<Vec<Entry>> {
         self.nodes.iter().map(|node| node.raft.raft_log.all_entries()).collect()
+    }
+
+    /// What each node shows of its followers.
+    fn progress(&self) -> Vec<BTreeMap<&u64, &Progress>> {
+        self.nodes.iter().map(|node| node.raft.prs().iter().collect()).collect()
     }
 
     /// Writes until the leader knows that every follower's appends pass `take_shared`.
@@ -182,7 +194,7 @@ fn members_get_the_same_messages_and_logs_with_and_without_shared_appends() {
             skip_bcast_commit: random.random(),
             ..Config::default()
         };
-        let [plain, shared] = [false, true].map(|shares| {
+        let [plain, shared] = [NEVER, ALWAYS].map(|shares| {
             let (mut cluster, mut random) = (Cluster::start(&settings, shares), random.clone());
             (0..400).for_each(|_| cluster.play(&mut random));
             cluster.settle();
@@ -192,6 +204,7 @@ fn members_get_the_same_messages_and_logs_with_and_without_shared_appends() {
             assert_eq!(plain, shared, "seed {seed}");
         }
         assert!(plain.sent == shared.sent && plain.logs() == shared.logs(), "seed {seed}");
+        assert_eq!(plain.progress(), shared.progress(), "seed {seed}");
         spared += shared.spared;
     }
     assert!(spared > 0, "no append was shared");
@@ -203,7 +216,7 @@ fn with_large_messages() -> Config {
 
 #[test]
 fn voters_and_learners_share_one_append_for_all_proposals() {
-    let mut cluster = Cluster::start(&with_large_messages(), true);
+    let mut cluster = Cluster::start(&with_large_messages(), ALWAYS);
     cluster.warm_up();
     (0..100).for_each(|_| propose(&mut cluster.nodes[0], vec![1], vec![2]).expect("it leads"));
     assert!(cluster.nodes[0].raft.msgs.iter().all(|append| append.entries.is_empty()), "no entry is copied");
@@ -214,14 +227,12 @@ fn voters_and_learners_share_one_append_for_all_proposals() {
 
 #[test]
 fn an_application_that_begins_to_send_in_its_own_way_loses_no_entry() {
-    let mut cluster = Cluster::start(&with_large_messages(), true);
+    let mut cluster = Cluster::start(&with_large_messages(), ALWAYS);
     cluster.warm_up();
-    cluster.shares = false;
-    for _ in 0..2 {
-        propose(&mut cluster.nodes[0], Vec::new(), vec![1]).expect("it leads");
-        cluster.settle();
-    }
-    assert!(cluster.logs().iter().all(|log| log.len() == 4));
+    cluster.shares = NEVER;
+    propose(&mut cluster.nodes[0], Vec::new(), vec![1]).expect("it leads");
+    cluster.settle();
+    assert!(cluster.logs().iter().all(|log| log.len() == 3));
     propose(&mut cluster.nodes[0], Vec::new(), vec![2]).expect("it leads");
     assert!(
         cluster.nodes[0].raft.msgs.iter().all(|append| append.entries.len() == 1),
@@ -229,9 +240,37 @@ fn an_application_that_begins_to_send_in_its_own_way_loses_no_entry() {
     );
 }
 
+/// No tick passes, so no heartbeat can help.
+#[test]
+fn no_write_waits_for_a_heartbeat_if_an_application_sends_in_two_ways() {
+    let without_entries: Way = |batch| batch.iter().all(|it| it.entries.is_empty() && it.reject_hint == 0);
+    let at_even_indexes: Way = |batch| batch.iter().all(|it| it.index.is_multiple_of(2));
+    let small_batches: Way = |batch| batch.len() == 1;
+    for way in [without_entries, at_even_indexes, small_batches] {
+        for skip_bcast_commit in [false, true] {
+            let mut cluster = Cluster::start(&Config { skip_bcast_commit, ..with_large_messages() }, way);
+            for last in 2..12 {
+                propose(&mut cluster.nodes[0], Vec::new(), vec![1]).expect("it leads");
+                cluster.settle();
+                assert_eq!(cluster.nodes[0].raft.raft_log.committed, last);
+                assert!(cluster.nodes.iter().all(|node| node.raft.raft_log.last_index() == last));
+            }
+        }
+    }
+}
+
+#[test]
+fn proposals_beyond_the_size_of_one_message_are_shared_too() {
+    let mut cluster = Cluster::start(&Config { max_size_per_msg: 100, ..with_large_messages() }, ALWAYS);
+    cluster.warm_up();
+    (0..10).for_each(|_| propose(&mut cluster.nodes[0], Vec::new(), vec![1; 80]).expect("it leads"));
+    cluster.settle();
+    assert_eq!(cluster.spared, 10 * (MEMBERS as usize - 2));
+}
+
 #[test]
 fn entries_that_raft_rs_batches_follow_the_deferred_ones() {
-    let mut cluster = Cluster::start(&Config { batch_append: true, ..with_large_messages() }, true);
+    let mut cluster = Cluster::start(&Config { batch_append: true, ..with_large_messages() }, ALWAYS);
     cluster.warm_up();
     propose(&mut cluster.nodes[0], Vec::new(), vec![1]).expect("it leads");
     cluster.nodes[0].propose(Vec::new(), vec![2]).expect("it leads");
@@ -241,7 +280,7 @@ fn entries_that_raft_rs_batches_follow_the_deferred_ones() {
 
 #[test]
 fn an_append_whose_entries_a_later_leader_has_replaced_is_dropped() {
-    let mut cluster = Cluster::start(&with_large_messages(), true);
+    let mut cluster = Cluster::start(&with_large_messages(), ALWAYS);
     cluster.warm_up();
     propose(&mut cluster.nodes[0], Vec::new(), vec![1]).expect("it leads");
     cluster.nodes[1].campaign().expect("it votes");

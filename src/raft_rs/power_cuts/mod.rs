@@ -7,12 +7,13 @@
 //! raftring::raft_rs::power_cuts::check::<MyMember>(0..200).unwrap();
 //! ```
 //!
-//! Each seed runs three members, and a fourth that joins, under writes. Messages are lost and delayed,
+//! Each seed runs three members under writes. A fourth joins, and members are removed and added again. Messages are lost and delayed,
 //! members pause, disks hang, and the power fails for one member or for all, at any change to a file.
 //!
 //! | invariant | error |
 //! |---|---|
 //! | state is durable before an ack, a vote or a leader's message depends on it | [`Broken::Promise`] |
+//! | the commit index of a membership change is durable before the change is applied | [`Broken::Commit`] |
 //! | all members apply the same entries, in order, also after a restart | [`Broken::Entry`] |
 //! | all members have the same state after the same entry | [`Broken::State`] |
 //! | a term has one leader | [`Broken::Leaders`] |
@@ -89,6 +90,12 @@ pub enum Broken {
     /// message.
     #[error("a power cut would break the promise of {0}: `save` and `saved` must return only after the sync")]
     Promise(String),
+    /// The membership change at this index was applied, although a restart would not know that it is committed.
+    #[error(
+        "a power cut would bring back the membership from before entry {0}: `save` must write the commit index of its hard \
+         state, also without entries, and `Storage::initial_state` must return it"
+    )]
+    Commit(u64),
     /// The entry at this index differs from the entry that was applied there before, or does not follow the
     /// last applied entry.
     #[error(

@@ -5,11 +5,12 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use ::raft::eraftpb::{Entry, EntryType, HardState, Message, MessageType, Snapshot};
+use ::raft::eraftpb::{Entry, HardState, Message, MessageType, Snapshot};
 use ::raft::{Config, RawNode, ReadState, SoftState, StateRole};
 
 use super::random::Random;
 use super::{Broken, Disk, Subject, Summary};
+use crate::raft_rs::commit_index::is_change;
 use crate::raft_rs::{Member, Saves, from_raft_rs};
 use crate::raftpb;
 
@@ -44,6 +45,7 @@ pub(super) struct Watched<S> {
 struct Durable {
     term: u64,
     vote: u64,
+    commit: u64,
     /// The index and the term of the last entry.
     last: (u64, u64),
 }
@@ -86,6 +88,27 @@ impl<S: Subject> Watched<S> {
         }
     }
 
+    /// Restarts a second subject from the fsynced part of the disk.
+    fn read_durable(&mut self) {
+        match S::open(self.config.clone(), self.disk.after_cut(None)) {
+            Ok(mut survivor) => {
+                let raft = &survivor.node().raft;
+                let last = (raft.raft_log.last_index(), raft.raft_log.last_term());
+                self.durable =
+                    Durable { term: raft.term, vote: raft.vote, commit: raft.raft_log.committed, last };
+            }
+            Err(error) => self.fail(Broken::Member(format!("{error:?}"))),
+        }
+    }
+
+    /// A lost commit index is visible nowhere else, unless a partition happens to follow the power cut.
+    fn check_commit(&mut self, change: &Entry) {
+        self.read_durable();
+        if self.durable.commit < change.index {
+            self.fail(Broken::Commit(change.index));
+        }
+    }
+
     /// A lost vote is visible nowhere else, unless two leaders happen to be elected.
     fn check_promise(&mut self, message: &Message) {
         let log = &self.subject.node().raft.raft_log;
@@ -93,14 +116,7 @@ impl<S: Subject> Watched<S> {
         if self.durable.has(message, entry_term) {
             return;
         }
-        match S::open(self.config.clone(), self.disk.after_cut(None)) {
-            Ok(mut survivor) => {
-                let raft = &survivor.node().raft;
-                let last = (raft.raft_log.last_index(), raft.raft_log.last_term());
-                self.durable = Durable { term: raft.term, vote: raft.vote, last };
-            }
-            Err(error) => self.fail(Broken::Member(format!("{error:?}"))),
-        }
+        self.read_durable();
         // The entry may be replaced in memory by now, by a later leader.
         let entry_term = if self.subject.node().raft.term > message.term { 0 } else { entry_term };
         if !self.durable.has(message, entry_term) {
@@ -188,12 +204,15 @@ impl<S: Subject> Member for Watched<S> {
         if self.disk.has_failed() {
             return Ok(());
         }
+        if let Some(change) = entries.iter().rfind(|entry| is_change(entry)) {
+            self.check_commit(change);
+        }
         for entry in &entries {
             let mut history = self.history.borrow_mut();
             let History { entries, summary, .. } = &mut *history;
             let (term, data) = entries.entry(entry.index).or_insert_with(|| {
                 summary.entries += 1;
-                summary.changes += u64::from(entry.get_entry_type() != EntryType::EntryNormal);
+                summary.changes += u64::from(is_change(entry));
                 (entry.term, entry.data.to_vec())
             });
             if *term != entry.term || data[..] != entry.data[..] || entry.index != self.applied + 1 {

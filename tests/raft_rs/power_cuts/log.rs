@@ -28,6 +28,8 @@ pub(crate) const FORGETS_NAMES: u8 = 5;
 pub(crate) const TRUSTS_RECORDS: u8 = 6;
 /// It starts with the state of its snapshot, and says that it has applied more.
 pub(crate) const SKIPS_ENTRIES: u8 = 7;
+/// It stores the term and the vote of a hard state, and not its commit index.
+pub(crate) const FORGETS_COMMIT: u8 = 8;
 
 const FILE: &str = "log";
 const NEW_FILE: &str = "log.new";
@@ -134,7 +136,7 @@ impl<const FLAW: u8> Replica<FLAW> {
 
 impl<const FLAW: u8> Subject for Replica<FLAW> {
     fn open(config: Config, disk: Disk) -> Result<Self, StepError> {
-        let log = match disk.read(FILE) {
+        let mut log = match disk.read(FILE) {
             Some(bytes) => {
                 let (log, length) = Self::read(&bytes);
                 // A later record must not be followed by a whole one from before the cut.
@@ -150,6 +152,9 @@ impl<const FLAW: u8> Subject for Replica<FLAW> {
             }
         };
         let snapshot = log.snapshot.clone();
+        if FLAW == FORGETS_COMMIT {
+            log.state.commit = snapshot.get_metadata().index;
+        }
         let applied = if FLAW == SKIPS_ENTRIES { log.state.commit } else { snapshot.get_metadata().index };
         let logger = slog::Logger::root(slog::Discard, slog::o!());
         let node = RawNode::new(&Config { applied, ..config }, log, &logger).map_err(StepError::Raft)?;
@@ -216,10 +221,6 @@ impl<const FLAW: u8> Member for Replica<FLAW> {
     fn saved(&mut self, all: bool) -> Result<u64, StepError> {
         let lies = FLAW == EARLY || FLAW == SOMETIMES_EARLY && self.begun.is_multiple_of(10);
         Ok(if lies { self.begun } else { self.disk.synced(all) })
-    }
-
-    fn committed(&mut self, index: u64) {
-        self.node.mut_store().state.commit = index;
     }
 
     fn apply(&mut self, entries: Vec<Entry>) -> Result<(), StepError> {

@@ -61,3 +61,8 @@ fn a_log_that_trusts_torn_records_is_found() {
 fn a_state_machine_that_skips_entries_is_found() {
     assert!(matches!(finding::<{ log::SKIPS_ENTRIES }>(), Broken::State(_)));
 }
+
+#[test]
+fn a_log_that_drops_the_commit_index_is_found() {
+    assert!(matches!(finding::<{ log::FORGETS_COMMIT }>(), Broken::Commit(_)));
+}

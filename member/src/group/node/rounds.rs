@@ -300,9 +300,6 @@ impl<S: StateMachine> Node<S> {
         };
         let is_admitted = kind == ConfChangeType::ConfChangeAddLearnerNode && entry.term == raft.raft.term;
         Arc::make_mut(&mut self.state.membership).apply(kind, step.node_id, url);
-        // A removed member stops once it learns of its removal. This member must then not restart with the old
-        // membership, because that quorum may need the removed member.
-        self.persist_commit()?;
         self.membership_changed();
         self.state.contacts.set_new(step.node_id, is_admitted);
         Ok(())
