@@ -14,10 +14,11 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
 
+use crate::members::Removal;
 use crate::store::View;
 
 /// A proposal can be lost, so a client waits only this long. It may still take effect later.
-const TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The data of an entry. A read goes through the log too, so it sees each earlier write.
 #[derive(Deserialize, Serialize)]
@@ -30,7 +31,7 @@ pub(crate) enum Operation {
 pub(crate) enum Call {
     /// The result is the value that was read.
     Propose(Operation, oneshot::Sender<Option<Vec<u8>>>),
-    Remove(u64, oneshot::Sender<()>),
+    Remove(u64, oneshot::Sender<Removal>),
     Status(oneshot::Sender<(String, View)>),
 }
 
@@ -52,7 +53,7 @@ async fn call<T>(calls: &Calls, make: impl FnOnce(oneshot::Sender<T>) -> Call) -
     let result = async {
         calls.try_send(make(client)).ok().context("the member is overloaded, or stops")?;
         let result = tokio::time::timeout(TIMEOUT, result).await.context("the outcome is unknown")?;
-        result.context("the member knows no leader")
+        result.context("the member has no leader, or has lost it: the outcome is unknown")
     };
     result.await.map_err(unavailable)
 }
@@ -70,9 +71,14 @@ async fn read(calls: Calls, Path(key): Path<String>) -> Response<Vec<u8>> {
     value.ok_or_else(|| (StatusCode::NOT_FOUND, "no such key\n".to_owned()))
 }
 
-/// The removal is only proposed. `/status` shows when it is applied.
-async fn remove(calls: Calls, Path(id): Path<u64>) -> Response<StatusCode> {
-    call(&calls, |client| Call::Remove(id, client)).await.map(|()| StatusCode::ACCEPTED)
+async fn remove(calls: Calls, Path(id): Path<u64>) -> Response<()> {
+    // After a read, this member knows each member that has joined before the request.
+    call(&calls, |client| Call::Propose(Operation::Get(String::new()), client)).await?;
+    match call(&calls, |client| Call::Remove(id, client)).await? {
+        Removal::Done => Ok(()),
+        Removal::Unknown => Err((StatusCode::NOT_FOUND, format!("the cluster has no member {id}\n"))),
+        Removal::LastVoter => Err((StatusCode::CONFLICT, format!("member {id} is the last voter\n"))),
+    }
 }
 
 async fn status(calls: Calls) -> Response<String> {

@@ -1,27 +1,34 @@
-//! A replicated map: raft-rs in its own loop on tokio, with a durable log that is compacted, and members that join by a snapshot.
+//! A replicated map: raft-rs in a loop on tokio, with a durable log that is compacted, and members that join by a snapshot.
 //! README.md has the commands.
 
 mod clients;
 mod engine;
 mod members;
+mod round;
 mod snapshot;
 mod store;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail, ensure};
 use clap::Parser;
 use raftring::events::{Level, LogObserver};
 use raftring::settings::Tls;
 use raftring::snapshots::SnapshotFolder;
 use raftring::{ClusterId, Config, TokioInputs};
 use tokio::net::TcpListener;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::oneshot;
 
 use crate::engine::Engine;
 use crate::members::Member;
 use crate::store::Store;
+
+/// At an exit, the responses that are under way get so much time.
+const RESPONSE_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// One member of a replicated map.
 #[derive(Parser)]
@@ -30,7 +37,7 @@ struct Flags {
     #[arg(long)]
     cluster: String,
     /// A number other than 0, which no other member has ever had.
-    #[arg(long)]
+    #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
     id: u64,
     /// The data directory.
     #[arg(long)]
@@ -39,11 +46,11 @@ struct Flags {
     #[arg(long)]
     url: String,
     /// Where it listens for clients, such as 127.0.0.1:2379.
-    #[arg(long)]
-    clients: SocketAddr,
-    /// Begin a new cluster, if the directory has none.
-    #[arg(long, conflicts_with = "join")]
-    first: bool,
+    #[arg(long, required_unless_present = "create")]
+    clients: Option<SocketAddr>,
+    /// Create a new cluster with this member as its only voter, and exit. Run this once, and never from a supervisor.
+    #[arg(long, conflicts_with_all = ["clients", "join"])]
+    create: bool,
     /// Join the cluster of the member at this URL, if the directory has none.
     #[arg(long, value_name = "URL")]
     join: Option<String>,
@@ -64,26 +71,64 @@ fn config(flags: &Flags) -> Result<Config> {
     Ok(config)
 }
 
+/// Only `--create` and `--join` create a database, so a member whose volume is missing does not start.
+fn open_store(flags: &Flags) -> Result<Store> {
+    let directory = flags.directory.display();
+    let may_be_new = flags.create || flags.join.is_some();
+    match Store::open(&flags.directory, &flags.cluster, flags.id, may_be_new)? {
+        Some(store) if may_be_new || !store.members().is_empty() => Ok(store),
+        _ => bail!(
+            "{directory} has no cluster: check that its volume is mounted. A new member needs --join and a new ID, and a new \
+             cluster needs one call with --create"
+        ),
+    }
+}
+
+/// Returns a future that is ready after SIGTERM or SIGINT.
+fn termination() -> Result<impl Future<Output = ()>> {
+    let mut terminate = signal(SignalKind::terminate())?;
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    Ok(async move {
+        tokio::select! {
+            _ = terminate.recv() => {}
+            _ = interrupt.recv() => {}
+        }
+    })
+}
+
 #[tokio::main]
 async fn main() -> Result<()> {
     let flags = Flags::parse();
+    let mut termination = Box::pin(termination()?);
     // The database is locked first, so that a second process touches no file of a running one.
-    let mut store = Store::open(&flags.directory, flags.id)?;
+    let mut store = open_store(&flags)?;
+    // This start also checks the URL, before a new cluster stores it.
     let (peers, inputs) = TokioInputs::start(config(&flags)?).await?;
-    let listener = TcpListener::bind(flags.clients).await.context("--clients")?;
-
     let own = Member { url: flags.url.clone(), directory: store.directory_id(), is_learner: true };
-    if store.members().is_empty() && flags.first {
-        store.begin_cluster(flags.id, own)?;
-    } else if store.members().is_empty() {
-        let seed = flags.join.as_ref().context("the directory has no cluster: give --first or --join")?;
-        members::join(&peers, seed, own, flags.secret.as_ref().map(Tls::from_secret_file)).await?;
+    if flags.create {
+        ensure!(
+            store.members().is_empty(),
+            "{} has a cluster: start without --create",
+            flags.directory.display()
+        );
+        return store.create_cluster(own);
     }
 
-    let router = clients::router(peers.clone(), inputs.sender());
-    tokio::spawn(axum::serve(listener, router).into_future());
+    let listener = TcpListener::bind(flags.clients.context("--clients")?).await.context("--clients")?;
+    if let Some(seed) = flags.join.as_ref().filter(|_| store.members().is_empty()) {
+        let tls = flags.secret.as_ref().map(Tls::from_secret_file);
+        tokio::select! {
+            joined = members::join(&peers, seed, own, tls) => joined?,
+            () = &mut termination => return Ok(()),
+        }
+    }
+
+    let (is_running, has_stopped) = oneshot::channel::<()>();
+    let server = axum::serve(listener, clients::router(peers.clone(), inputs.sender()));
+    let server = tokio::spawn(server.with_graceful_shutdown(async { _ = has_stopped.await }).into_future());
     let engine = Engine::new(peers.clone(), store, &flags.directory.join("outgoing"))?;
-    let outcome = tokio::spawn(engine.run(inputs)).await?;
-    peers.stop().await;
+    let outcome = tokio::spawn(engine.run(inputs, termination)).await?;
+    drop(is_running);
+    let _ = tokio::join!(peers.stop(), tokio::time::timeout(RESPONSE_TIME_MAX, server));
     outcome
 }

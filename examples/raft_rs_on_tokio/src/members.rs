@@ -32,6 +32,13 @@ pub(crate) struct Members {
     pub(crate) removed: BTreeSet<u64>,
 }
 
+/// The outcome of a request to remove a member.
+pub(crate) enum Removal {
+    Done,
+    Unknown,
+    LastVoter,
+}
+
 impl Members {
     pub(crate) fn is_empty(&self) -> bool {
         self.present.is_empty()
@@ -46,19 +53,28 @@ impl Members {
         ConfState { voters, learners, ..ConfState::default() }
     }
 
+    /// Returns `None` if this member can be removed.
+    pub(crate) fn outcome_of_removal(&self, id: u64) -> Option<Removal> {
+        if self.removed.contains(&id) {
+            Some(Removal::Done)
+        } else if !self.present.contains_key(&id) {
+            Some(Removal::Unknown)
+        } else {
+            (self.conf_state().voters == [id]).then_some(Removal::LastVoter)
+        }
+    }
+
     /// Applies a committed change. Returns false if it has no effect, as when it was proposed twice.
     pub(crate) fn apply(&mut self, change: &ConfChange) -> Result<bool> {
         let id = change.node_id;
         match change.get_change_type() {
             ConfChangeType::AddLearnerNode if !self.has_known(id) => {
-                self.present.insert(id, postcard::from_bytes(&change.context)?);
+                self.present.insert(id, postcard::from_bytes_exact(&change.context)?);
             }
             ConfChangeType::AddNode if let Some(member) = self.present.get_mut(&id) => {
                 member.is_learner = false
             }
-            ConfChangeType::RemoveNode
-                if self.present.contains_key(&id) && self.conf_state().voters != [id] =>
-            {
+            ConfChangeType::RemoveNode if self.outcome_of_removal(id).is_none() => {
                 self.present.remove(&id);
                 self.removed.insert(id);
             }
@@ -97,7 +113,7 @@ pub(crate) async fn join(peers: &Peers, seed: &str, own: Member, tls: Option<Tls
             }
             answer => answer.with_context(|| format!("cannot join {seed}"))?,
         };
-        let members: Members = postcard::from_bytes(&answer)?;
+        let members: Members = postcard::from_bytes_exact(&answer)?;
         let is_own = members.present.get(&id).is_some_and(|member| member.directory == own.directory);
         ensure!(is_own, "the ID {id} was used with another directory: join with a new ID");
         return members.tell(peers);

@@ -1,8 +1,8 @@
 //! The log and the map of one member, in one database. Nothing here concerns the transport.
 
-use std::fs::DirBuilder;
+use std::fs::{self, DirBuilder, Permissions};
 use std::hash::{BuildHasher, RandomState};
-use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
@@ -20,6 +20,10 @@ use crate::members::{Member, Members};
 const LOG: TableDefinition<u64, &[u8]> = TableDefinition::new("log");
 const MAP: TableDefinition<&str, &[u8]> = TableDefinition::new("map");
 const META: TableDefinition<(), &[u8]> = TableDefinition::new("meta");
+/// Without a row, only the applied entries are known to be committed.
+const COMMIT: TableDefinition<(), u64> = TableDefinition::new("commit");
+/// The name of the cluster. It is stored with the first entry or snapshot, so a start with a wrong name leaves no trace.
+const CLUSTER: TableDefinition<(), &str> = TableDefinition::new("cluster");
 
 const CACHE_BYTES: usize = 64 << 20;
 
@@ -46,27 +50,40 @@ struct Meta {
 pub(crate) struct Store {
     database: Database,
     meta: Meta,
+    commit: u64,
+    /// The name of the cluster, until it is stored.
+    unstored_cluster: Option<String>,
 }
 
 impl Store {
-    pub(crate) fn open(directory: &Path, id: u64) -> Result<Self> {
-        DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
+    /// Returns `None` if there is no database, and it may not be created.
+    pub(crate) fn open(directory: &Path, cluster: &str, id: u64, may_create: bool) -> Result<Option<Self>> {
         let path = directory.join("map.redb");
-        let database = Database::builder().set_cache_size(CACHE_BYTES).create(&path);
-        let database = database.with_context(|| format!("cannot open {}", path.display()))?;
-        std::fs::File::open(directory)?.sync_all()?;
-        let new = Meta { id, directory: RandomState::new().hash_one(id), ..Meta::default() };
-        let mut store = Self { database, meta: new };
-        store.write(Durability::Immediate, |transaction, meta| {
+        let database = open_database(directory, &path, may_create);
+        let Some(database) = database.with_context(|| format!("cannot open {}", path.display()))? else {
+            return Ok(None);
+        };
+        let meta = Meta { id, directory: RandomState::new().hash_one(id), ..Meta::default() };
+        let mut store = Self { database, meta, commit: 0, unstored_cluster: None };
+        let (commit, stored_cluster) = store.write(Durability::Immediate, |transaction, meta| {
             transaction.open_table(LOG)?;
             transaction.open_table(MAP)?;
             if let Some(saved) = transaction.open_table(META)?.get(())? {
-                *meta = postcard::from_bytes(saved.value())?;
+                *meta = postcard::from_bytes_exact(saved.value())?;
             }
-            Ok(())
+            let commit = transaction.open_table(COMMIT)?.get(())?.map_or(0, |row| row.value());
+            Ok((commit, transaction.open_table(CLUSTER)?.get(())?.map(|row| row.value().to_owned())))
         })?;
-        ensure!(store.meta.id == id, "{} belongs to member {}", directory.display(), store.meta.id);
-        Ok(store)
+        let directory = directory.display();
+        ensure!(store.meta.id == id, "{directory} belongs to member {}, not to member {id}", store.meta.id);
+        match stored_cluster {
+            Some(own) => {
+                ensure!(own == cluster, "{directory} belongs to the cluster {own:?}, not to {cluster:?}")
+            }
+            None => store.unstored_cluster = Some(cluster.to_owned()),
+        }
+        store.commit = commit;
+        Ok(Some(store))
     }
 
     /// After an error `meta` may be ahead of the disk, so the member must stop.
@@ -100,19 +117,26 @@ impl Store {
     }
 
     /// The first member begins with a compacted log, so each later one gets the membership by a snapshot.
-    pub(crate) fn begin_cluster(&mut self, id: u64, own: Member) -> Result<()> {
+    pub(crate) fn create_cluster(&mut self, own: Member) -> Result<()> {
         let mut members = Members::default();
-        members.present.insert(id, Member { is_learner: false, ..own });
+        members.present.insert(self.meta.id, Member { is_learner: false, ..own });
         self.install(&SnapshotMetadata { index: 1, term: 1, conf_state: None }, members, |_| Ok(()))
     }
 
-    /// Appends entries in the place of any others from their index on, and syncs them with the term and the vote.
-    pub(crate) fn save(&mut self, entries: &[Entry], state: Option<&HardState>) -> Result<()> {
+    /// The next call of `save` writes it.
+    pub(crate) const fn set_hard_state(&mut self, state: &HardState) {
+        self.meta.term = state.term;
+        self.meta.vote = state.vote;
+        self.commit = state.commit;
+    }
+
+    /// Appends entries in the place of any others from their index on, and syncs them with the hard state.
+    pub(crate) fn save(&mut self, entries: &[Entry]) -> Result<()> {
+        let commit = self.commit;
+        let cluster = self.unstored_cluster.take_if(|_| !entries.is_empty());
         self.write(Durability::Immediate, |transaction, meta| {
-            if let Some(state) = state {
-                meta.term = state.term;
-                meta.vote = state.vote;
-            }
+            store_cluster(transaction, cluster)?;
+            transaction.open_table(COMMIT)?.insert((), commit)?;
             let Some(last) = entries.last() else { return Ok(()) };
             let mut log = transaction.open_table(LOG)?;
             for entry in entries {
@@ -156,7 +180,9 @@ impl Store {
         members: Members,
         fill: impl FnOnce(&mut Map<'_>) -> Result<()>,
     ) -> Result<()> {
+        let cluster = self.unstored_cluster.take();
         self.write(Durability::Immediate, |transaction, meta| {
+            store_cluster(transaction, cluster)?;
             transaction.open_table(LOG)?.retain(|_, _| false)?;
             transaction.delete_table(MAP)?;
             if at.term > meta.term {
@@ -187,11 +213,36 @@ impl Store {
     }
 }
 
+/// `raftring_redb` makes a kill during the creation harmless, and also a failed fsync.
+fn open_database(directory: &Path, path: &Path, may_create: bool) -> Result<Option<Database>> {
+    let mut builder = Database::builder();
+    builder.set_cache_size(CACHE_BYTES);
+    let database = if may_create {
+        DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
+        Some(raftring_redb::open(&builder, path)?)
+    } else {
+        raftring_redb::open_existing(&builder, path)?
+    };
+    if database.is_some() {
+        // A file that was restored from a copy may be open to all users.
+        fs::set_permissions(path, Permissions::from_mode(0o600))?;
+    }
+    Ok(database)
+}
+
+fn store_cluster(transaction: &WriteTransaction, name: Option<String>) -> Result<()> {
+    if let Some(name) = name {
+        transaction.open_table(CLUSTER)?.insert((), &*name)?;
+    }
+    Ok(())
+}
+
 impl Storage for Store {
-    /// The leader tells what else is committed.
+    /// raft-rs panics if more is applied than committed.
     fn initial_state(&self) -> raft::Result<RaftState> {
         let Meta { term, vote, applied, .. } = self.meta;
-        Ok(RaftState::new(HardState { term, vote, commit: applied }, self.meta.members.conf_state()))
+        let commit = self.commit.max(applied);
+        Ok(RaftState::new(HardState { term, vote, commit }, self.meta.members.conf_state()))
     }
 
     fn entries(

@@ -33,3 +33,6 @@ pub use namespace::{is_isolated, replace_file, run_isolated};
 pub use process::{Process, built, example, todays_ctl};
 pub use skip::{Need, skip};
 pub use wait::{PATIENCE, eventually, wait_for, wait_until, wait_within};
+
+/// The Grafana dashboard of the manual, for tests that are copied out of the repository.
+pub const DASHBOARD: &str = include_str!("../../../docs/dashboard.json");
