@@ -21,7 +21,7 @@ struct Member {
     map: Machine<Types, Map>,
 }
 
-/// Starts a new member. To restart one, call `Disk::open` instead of `Disk::create`, and then `Disk::claim`.
+/// Starts a new member. To restart one, call `Disk::open` instead of `Disk::create`.
 async fn start(cluster: ClusterId, id: u64, cores: &Cores) -> Result<Member, Box<dyn Error>> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let address = listener.local_addr()?.to_string();
@@ -31,7 +31,7 @@ async fn start(cluster: ClusterId, id: u64, cores: &Cores) -> Result<Member, Box
     let network = Network::start(config, cores)?;
 
     let file = std::env::temp_dir().join(format!("three_members-{}-{id}", std::process::id()));
-    let disk = Disk::create(&file)?;
+    let disk = Disk::create(&file, id, cluster)?;
     std::fs::remove_file(file)?; // the open file stays until the end of the process
     let map = Machine::open(disk.clone())?;
     let settings = openraft::Config {

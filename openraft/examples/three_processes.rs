@@ -3,8 +3,8 @@
 //! ```sh
 //! cargo run -p raftring-openraft --example three_processes        # starts three members, and shows how to use them
 //! cargo run -p raftring-openraft --example three_processes -- 127.0.0.2          # the same on this address
-//! cargo run -p raftring-openraft --example three_processes -- create one.redb    # creates the file of a new member
-//! cargo run -p raftring-openraft --example three_processes -- my-map 1 127.0.0.1:5001 one.redb    # starts it in that cluster
+//! cargo run -p raftring-openraft --example three_processes -- create my-map 1 one.redb    # creates the file of a new member
+//! cargo run -p raftring-openraft --example three_processes -- my-map 1 127.0.0.1:5001 one.redb    # starts it
 //! ```
 //!
 //! | request | effect |
@@ -22,6 +22,7 @@ mod server;
 
 use std::process::{Child, Command};
 
+use raftring::ClusterId;
 use raftring_openraft::Disk;
 
 use server::Failure;
@@ -31,9 +32,9 @@ fn start_all(host: &str) -> Result<(), Failure> {
     let cluster = format!("three_processes-{}", std::process::id());
     let folder = std::env::temp_dir().join(&cluster);
     std::fs::create_dir(&folder)?;
-    let start = |id: u16| {
+    let start = |id: u64| {
         let (address, file) = (format!("{host}:{}", 5000 + id), folder.join(format!("{id}.redb")));
-        Disk::create(&file)?;
+        Disk::create(&file, id, ClusterId::from_name(&cluster))?;
         Command::new(std::env::current_exe()?).args([&cluster, &id.to_string(), &address]).arg(file).spawn()
     };
     let members = (1..=3).map(start).collect::<Result<Vec<Child>, _>>()?;

@@ -16,7 +16,7 @@ use openraft::storage::{
 use openraft::{EntryPayload, LogIdOptionExt, OptionalSend, RaftTypeConfig};
 use raftring::{ClusterId, MemberId};
 use raftring_openraft_shared::disk::redb::StorageBackend;
-use raftring_openraft_shared::disk::{self, COMMITTED, DiskError, Entries, PURGED, Store, VOTE};
+use raftring_openraft_shared::disk::{self, COMMITTED, DiskError, Entries, PURGED, Purge, Store, VOTE};
 use serde::{Serialize, de::DeserializeOwned};
 
 /// The durable log of a member, in one file. Clones share it. It needs tokio.
@@ -28,34 +28,38 @@ pub struct Disk(Store);
 
 impl Disk {
     /// Creates the file of a new member in an existing directory, with mode 0600. After a kill it can be called again.
+    /// The file belongs to this member of this cluster, whose IDs are those of `raftring::Config::new`.
     ///
     /// Call it in a separate command, and never because [`Disk::open`] has failed: a member that runs under its old ID
     /// without its vote and its log can lose committed writes.
     ///
     /// # Errors
-    /// [`DiskError::Exists`] if a member has stored anything in the file. Also if the file is in use or cannot be written.
-    pub fn create(path: impl AsRef<Path>) -> Result<Self, DiskError> {
-        Store::create(path.as_ref()).map(Self)
+    /// [`DiskError::Exists`] if a member has stored anything in the file. Also if the file is in use, has another owner, or
+    /// cannot be written.
+    pub fn create(
+        path: impl AsRef<Path>,
+        member: impl Into<MemberId>,
+        cluster: impl Into<ClusterId>,
+    ) -> Result<Self, DiskError> {
+        Store::create(path.as_ref(), member.into(), cluster.into()).map(Self)
     }
 
     /// Opens a file that [`Disk::create`] has made. It blocks while it checks the file, which it also rewrites after a crash.
     ///
+    /// A file of raftring 0.10.0 or earlier gets these IDs if it has none. [`Machine::open`] or `Raft::new` then migrates it.
+    ///
     /// If all users of the machine have rights to the file, it removes those and logs a warning.
     ///
     /// # Errors
-    /// [`DiskError::Missing`] after a wrong path, an unmounted volume or a lost disk. Also if the file is in use, cannot be
+    /// [`DiskError::Missing`] after a wrong path, an unmounted volume or a lost disk. [`DiskError::OtherOwner`] for the file of
+    /// another member or cluster, whose log this member would otherwise serve as its own. Also if the file is in use, cannot be
     /// read or written, is damaged, or is not such a log.
-    pub fn open(path: impl AsRef<Path>) -> Result<Self, DiskError> {
-        Store::open(path.as_ref()).map(Self)
-    }
-
-    /// Refuses the file of another member or cluster, whose log this member would otherwise serve as its own. The first call
-    /// stores the ids. Call it at each start, before `Raft::new`. It blocks.
-    ///
-    /// # Errors
-    /// [`DiskError::OtherOwner`] if an earlier call had other ids. Also if the file cannot be read or written.
-    pub fn claim(&self, cluster: impl Into<ClusterId>, member: impl Into<MemberId>) -> Result<(), DiskError> {
-        self.0.claim(cluster.into(), member.into())
+    pub fn open(
+        path: impl AsRef<Path>,
+        member: impl Into<MemberId>,
+        cluster: impl Into<ClusterId>,
+    ) -> Result<Self, DiskError> {
+        Store::open(path.as_ref(), member.into(), cluster.into()).map(Self)
     }
 
     /// Uses a storage backend instead of a file, such as
@@ -63,9 +67,13 @@ impl Disk {
     /// application must notice itself if a member has lost its storage.
     ///
     /// # Errors
-    /// If the backend is in use, cannot be read or written, is damaged, or is not such a log.
-    pub fn with_backend(backend: impl StorageBackend) -> Result<Self, DiskError> {
-        Store::with_backend(backend).map(Self)
+    /// If the backend is in use, has another owner, cannot be read or written, is damaged, or is not such a log.
+    pub fn with_backend(
+        backend: impl StorageBackend,
+        member: impl Into<MemberId>,
+        cluster: impl Into<ClusterId>,
+    ) -> Result<Self, DiskError> {
+        Store::with_backend(backend, member.into(), cluster.into()).map(Self)
     }
 }
 
@@ -122,15 +130,15 @@ impl<C: RaftTypeConfig> RaftLogStorage<C> for Disk {
     }
 
     async fn truncate_after(&mut self, last: Option<LogIdOf<C>>) -> io::Result<()> {
-        Ok(self.0.truncate(last.next_index()).await?)
+        Ok(self.0.truncate::<C::Entry>(last.next_index()).await?)
     }
 
     async fn purge(&mut self, last: LogIdOf<C>) -> io::Result<()> {
-        Ok(self.0.purge(last.index, &last).await?)
+        Ok(self.0.purge::<C::Entry>(Purge::new(last.index, &last)?).await?)
     }
 }
 
-/// The replicated state. A snapshot is a clone of the state, encoded with postcard.
+/// The replicated state. A snapshot is a clone of the state, encoded in CBOR.
 pub trait State<C: RaftTypeConfig>:
     Clone + Default + DeserializeOwned + Serialize + Send + Sync + 'static
 {
@@ -148,7 +156,7 @@ impl<C: RaftTypeConfig, T: State<C>> Machine<C, T> {
     /// # Errors
     /// If the snapshot cannot be read.
     pub fn open(disk: Disk) -> Result<Self, DiskError> {
-        disk::Machine::open(disk.0, |id: &LogIdOf<C>| id.index).map(Self)
+        disk::Machine::open::<C::Entry>(disk.0, |id: &LogIdOf<C>| id.index).map(Self)
     }
 
     /// Reads this member's state, which may be stale: see

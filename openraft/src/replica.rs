@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, Fatal, RaftError};
 use openraft::storage::RaftStateMachine;
@@ -33,6 +32,9 @@ pub async fn stopped<C: RaftTypeConfig, SM: RaftStateMachine<C>>(raft: &Raft<C, 
 pub(crate) struct Local<C: RaftTypeConfig, SM: RaftStateMachine<C>>(pub(crate) Raft<C, SM>);
 
 impl<C: RaftTypeConfig<NodeId: Into<MemberId>>, SM: RaftStateMachine<C>> Replica for Local<C, SM> {
+    type Write = C::D;
+    type Response = C::R;
+
     fn leader(&self) -> Result<Option<MemberId>, ForwardError> {
         if futures_util::FutureExt::now_or_never(stopped(&self.0)).is_some() {
             return Err(ForwardError::Stopped);
@@ -40,16 +42,12 @@ impl<C: RaftTypeConfig<NodeId: Into<MemberId>>, SM: RaftStateMachine<C>> Replica
         Ok(self.0.metrics().borrow_watched().current_leader.clone().map(Into::into))
     }
 
-    async fn write(&self, write: Bytes) -> Outcome {
-        let write = match Outcome::decode(&write) {
-            Ok(write) => write,
-            Err(outcome) => return outcome,
-        };
+    async fn write(&self, write: C::D) -> Result<(u64, C::R), Outcome> {
         match self.0.client_write(write).await {
-            Ok(written) => Outcome::written(written.log_id.index, &written.data),
+            Ok(written) => Ok((written.log_id.index, written.data)),
             // A write that was appended before the leader changed fails with another error.
-            Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_))) => Outcome::NotLeader,
-            Err(_) => Outcome::Unknown,
+            Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_))) => Err(Outcome::NotLeader),
+            Err(_) => Err(Outcome::Unknown),
         }
     }
 

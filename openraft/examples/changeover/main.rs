@@ -160,7 +160,7 @@ async fn main() -> Result<(), Failure> {
     let mut disks = BTreeMap::new();
     for id in 1..=3 {
         let file = std::env::temp_dir().join(format!("changeover-{}-{id}", std::process::id()));
-        disks.insert(id, Disk::create(&file)?);
+        disks.insert(id, Disk::create(&file, id, ClusterId::from_name(&cluster_name()))?);
         std::fs::remove_file(file)?; // the open file stays until the end of the process
         let member = Member::start(id, Release::Former, disks[&id].clone(), &cores).await?;
         cluster.members.write().await.insert(id, member);

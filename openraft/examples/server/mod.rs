@@ -37,12 +37,18 @@ fn cluster_id(name: &str) -> Result<ClusterId, Failure> {
 pub(crate) async fn run(arguments: &[String]) -> Result<(), Failure> {
     let (cluster, id, address, file) = match arguments {
         // A start never creates the file, so that it fails after a wrong path or with an unmounted volume.
-        [command, file] if command == "create" => return Ok(Disk::create(file).map(drop)?),
+        [command, cluster, id, file] if command == "create" => {
+            return Ok(Disk::create(file, id.parse::<u64>()?, cluster_id(cluster)?).map(drop)?);
+        }
         [cluster, id, address, file] => (cluster_id(cluster)?, id.parse::<u64>()?, address, file),
-        _ => return Err("give `create FILE` once for a new member, and then CLUSTER ID ADDRESS FILE".into()),
+        _ => {
+            return Err(
+                "give `create CLUSTER ID FILE` once for a new member, and then CLUSTER ID ADDRESS FILE"
+                    .into(),
+            );
+        }
     };
-    let disk = Disk::open(file)?;
-    disk.claim(cluster, id)?;
+    let disk = Disk::open(file, id, cluster)?;
     let map = Machine::open(disk.clone())?;
 
     // The routes exist before the member whose map they serve.

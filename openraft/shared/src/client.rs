@@ -1,7 +1,7 @@
 //! The RPC client for one member.
 
 use std::fmt;
-use std::io::{self, SeekFrom};
+use std::io::{self, Cursor, SeekFrom};
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -13,9 +13,11 @@ use raftring::{MemberId, PeerError, RequestError, StreamKind};
 use serde::de::DeserializeOwned;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncSeek, AsyncSeekExt};
 
+use crate::encoding::Format;
+use crate::formats::Choice;
 use crate::part_size::PartSize;
-use crate::wire::{self, Unsendable};
-use crate::{Network, Pipeline, Version};
+use crate::wire::{self, Invalid, Unsendable};
+use crate::{Network, Pipeline, Version, downgrade};
 
 /// The minimum timeout for the response to an append. openraft's timeout is a heartbeat interval, in which a
 /// disk may not have persisted the entries. Heartbeats decide whether the member is alive.
@@ -52,7 +54,7 @@ impl<V: Version> fmt::Debug for Client<V> {
 pub enum Failure {
     /// openraft should wait before the next request.
     Unreachable(String),
-    /// The link was lost before the response.
+    /// openraft may retry at once: the link was lost before the response, or the member needs another format.
     Network(String),
     /// There was no response within this time.
     Timeout(Duration),
@@ -127,8 +129,15 @@ impl<V: Version> Client<V> {
         }
     }
 
-    pub(crate) fn read<T: DeserializeOwned>(&self, response: &[u8]) -> Result<T, Failure> {
-        wire::decode_response(response).map_err(|error| self.unreachable(&error))
+    /// Decodes the response to a request that had this format.
+    pub(crate) fn read<T: DeserializeOwned>(&self, choice: Choice, response: &[u8]) -> Result<T, Failure> {
+        wire::decode_response(response).map_err(|error| match error {
+            Invalid::OnlyPostcard => {
+                self.network.formats.fall_back(self.member, choice);
+                Failure::Network(format!("member {}: {error}", self.target))
+            }
+            _ => self.unreachable(&error),
+        })
     }
 
     /// Waits for the link to the member, which a new or restarted member gets within milliseconds.
@@ -148,7 +157,7 @@ impl<V: Version> Client<V> {
         request: Result<Vec<u8>, Unsendable>,
         timeout: Duration,
     ) -> Result<T, Failure> {
-        self.call(StreamKind::Message, request, timeout).await
+        self.call(StreamKind::Message, Choice::FIXED, request, timeout).await
     }
 
     /// Sends one request, and retries it if the link is lost before the response: all requests are safe to
@@ -156,6 +165,7 @@ impl<V: Version> Client<V> {
     async fn call<T: DeserializeOwned>(
         &self,
         kind: StreamKind,
+        choice: Choice,
         request: Result<Vec<u8>, Unsendable>,
         time: Duration,
     ) -> Result<T, Failure> {
@@ -172,7 +182,7 @@ impl<V: Version> Client<V> {
                 Err(error) => Err(error),
             };
             match result {
-                Ok(response) => return self.read(&response),
+                Ok(response) => return self.read(choice, &response),
                 Err(RequestError::LinkLost | RequestError::NoLink) if Instant::now() < deadline => {}
                 Err(error) => return Err(self.failed(error, time)),
             }
@@ -199,6 +209,27 @@ impl<V: Version> Client<V> {
         wanted: Option<usize>,
         timeout: Duration,
     ) -> Result<V::Vote, SnapshotFailure> {
+        let choice = self.network.formats.of(self.member);
+        if choice.format == Format::Postcard
+            && let Some(converted) =
+                downgrade::to_postcard(&mut data).await.map_err(SnapshotFailure::Unreadable)?
+        {
+            drop(data);
+            let converted = Cursor::new(converted.map_err(|error| self.unreachable(&error))?);
+            return self.send_parts(choice, vote, meta, converted, wanted, timeout).await;
+        }
+        self.send_parts(choice, vote, meta, data, wanted, timeout).await
+    }
+
+    async fn send_parts<D: AsyncRead + AsyncSeek + Send + Unpin>(
+        &self,
+        choice: Choice,
+        vote: &V::Vote,
+        meta: &V::SnapshotMeta,
+        mut data: D,
+        wanted: Option<usize>,
+        timeout: Duration,
+    ) -> Result<V::Vote, SnapshotFailure> {
         static TRANSFERS: AtomicU64 = AtomicU64::new(0);
         let transfer = TRANSFERS.fetch_add(1, Ordering::Relaxed);
         let unreadable = SnapshotFailure::Unreadable;
@@ -209,12 +240,13 @@ impl<V: Version> Client<V> {
         let mut size = PartSize::new(wanted.unwrap_or(PART_BYTES));
         loop {
             let (bytes_max, wanted) = (self.request_bytes_max(), size.bytes());
-            let mut part =
-                wire::encode_snapshot::<V>(transfer, offset, Some((vote, meta))).map_err(unsendable)?;
+            let mut part = wire::encode_snapshot::<V>(choice.format, transfer, offset, Some((vote, meta)))
+                .map_err(unsendable)?;
             let room = wanted.min(bytes_max.saturating_sub(part.len())).max(1) as u64;
             let is_last = len - offset <= room;
             if !is_last {
-                part = wire::encode_snapshot::<V>(transfer, offset, None).map_err(unsendable)?;
+                part =
+                    wire::encode_snapshot::<V>(choice.format, transfer, offset, None).map_err(unsendable)?;
             }
             let read = (&mut data).take(room).read_to_end(&mut part).await.map_err(unreadable)? as u64;
             if read != room.min(len - offset) {
@@ -223,11 +255,13 @@ impl<V: Version> Client<V> {
             offset += read;
             let left = self.left.load(Ordering::Relaxed);
             if is_last {
-                return Ok(self.call(StreamKind::Msgapp, Ok(part), timeout.max(INSTALL_TIMEOUT_MIN)).await?);
+                return Ok(self
+                    .call(StreamKind::Msgapp, choice, Ok(part), timeout.max(INSTALL_TIMEOUT_MIN))
+                    .await?);
             }
             let timeout = time_limit(timeout.max(PART_TIMEOUT_MIN), left + part.len());
             let began = Instant::now();
-            let () = self.call(StreamKind::Msgapp, Ok(part), timeout).await?;
+            let () = self.call(StreamKind::Msgapp, choice, Ok(part), timeout).await?;
             size.handle_answer(began.elapsed(), timeout);
             self.left.store(0, Ordering::Relaxed);
         }

@@ -9,7 +9,10 @@ use raftring::{MemberId, RequestError, Responder, StreamKind};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tokio::sync::Semaphore;
 
-use crate::{Network, Version, timeout, wire};
+use crate::encoding::{Format, size_of_write};
+use crate::formats::{Choice, Formats};
+use crate::wire::{self, Invalid, Unsendable};
+use crate::{Network, Version, timeout};
 
 /// The pause before a request is retried, as long as its timeout allows.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
@@ -54,7 +57,7 @@ pub enum ForwardError {
     TooLarge,
     /// A member cannot encode or decode the request. A write was not applied.
     #[error(
-        "the request is not supported ({0}): all members need the same types, and a release that forwards"
+        "the request is not supported ({0}): check that all members have types and a release that can read it"
     )]
     Unsupported(String),
     /// The leader received the write, but no readable response arrived. The write may be applied, now or
@@ -84,24 +87,20 @@ pub enum Outcome {
     Unsupported(String),
 }
 
-impl Outcome {
-    /// The response to an applied write.
-    pub fn written(index: u64, response: &impl Serialize) -> Self {
-        postcard::to_vec(response).map_or(Self::Unknown, |response| Self::Done(index, response))
-    }
-
-    /// Decodes a write, or returns the response to a write that cannot be decoded.
-    pub fn decode<D: DeserializeOwned>(write: &[u8]) -> Result<D, Self> {
-        postcard::from_bytes(write).map_err(|error| Self::Unsupported(format!("{error:?}")))
-    }
-}
-
 /// The operations of a raft that client requests need.
 pub trait Replica: Send + Sync + 'static {
+    /// A write of the application.
+    type Write: Serialize + DeserializeOwned + Send;
+    /// The response of the state machine.
+    type Response: Serialize + DeserializeOwned + Send;
+
     /// The leader that this member knows. Fails with [`ForwardError::Stopped`] if raft has stopped.
     fn leader(&self) -> Result<Option<MemberId>, ForwardError>;
-    /// Replicates an encoded write, if this member is the leader.
-    fn write(&self, write: Bytes) -> impl Future<Output = Outcome> + Send;
+    /// Replicates a write, if this member is the leader. Returns its index and its response.
+    fn write(
+        &self,
+        write: Self::Write,
+    ) -> impl Future<Output = Result<(u64, Self::Response), Outcome>> + Send;
     /// ReadIndex: confirms with a quorum that this member is the leader.
     fn read_index(&self) -> impl Future<Output = Outcome> + Send;
     /// Waits until this entry is applied. Returns false if raft stops first.
@@ -111,37 +110,71 @@ pub trait Replica: Send + Sync + 'static {
 /// A request that a member forwards to its leader.
 #[derive(Clone)]
 pub(crate) enum Forwarded {
-    Write(Bytes),
+    /// Its response has the same format.
+    Write(Format, Bytes),
     Read,
 }
 
-impl Forwarded {
-    async fn run(self, replica: &impl Replica) -> Outcome {
-        match self {
-            Self::Write(write) => replica.write(write).await,
-            Self::Read => replica.read_index().await,
+/// Passes requests to this member's raft, except for writes that it could not replicate: their entries would block all later ones.
+#[derive(Clone)]
+pub(crate) struct Proposer {
+    formats: Arc<Formats>,
+    write_bytes_max: usize,
+}
+
+impl Proposer {
+    pub(crate) fn new(formats: Arc<Formats>, request_bytes_max: usize) -> Self {
+        Self { formats, write_bytes_max: request_bytes_max.saturating_sub(wire::WRITE_OVERHEAD_MAX) }
+    }
+
+    async fn run<R: Replica>(&self, replica: &R, request: Forwarded) -> Outcome {
+        let Forwarded::Write(format, write) = request else { return replica.read_index().await };
+        let write = match self.accept::<R::Write>(format, &write) {
+            Ok(write) => write,
+            Err(error) => return Outcome::Unsupported(error.to_string()),
+        };
+        match replica.write(write).await {
+            Ok((index, response)) => {
+                format.encode(&response).map_or(Outcome::Unknown, |bytes| Outcome::Done(index, bytes))
+            }
+            Err(outcome) => outcome,
         }
+    }
+
+    /// Decodes a write, and checks that it can be sent in each format that a member reads.
+    fn accept<W: Serialize + DeserializeOwned>(&self, format: Format, write: &[u8]) -> Result<W, Unsendable> {
+        let write = format.decode(write)?;
+        let mut bytes = size_of_write(&write)?;
+        if format == Format::Postcard || self.formats.has_postcard() {
+            bytes = bytes.max(Format::Postcard.encode(&write)?.len());
+        }
+        (bytes <= self.write_bytes_max).ok_or(Unsendable::TooLarge(bytes))?;
+        Ok(write)
     }
 }
 
 /// Limits the forwarded requests that a leader handles.
-pub(crate) struct Admission(Arc<Semaphore>);
+pub(crate) struct Admission {
+    room: Arc<Semaphore>,
+    proposer: Proposer,
+}
 
 impl Admission {
-    pub(crate) fn new() -> Self {
-        Self(Arc::new(Semaphore::new(FORWARDED_BYTES_MAX as usize)))
+    pub(crate) fn new(proposer: Proposer) -> Self {
+        Self { room: Arc::new(Semaphore::new(FORWARDED_BYTES_MAX as usize)), proposer }
     }
 
     /// Responds from a separate task. The request waits for the responses to appends, so it must not count
     /// towards the limit at which their link is no longer read.
     pub(crate) fn answer<V: Version>(&self, replica: impl Replica, request: Forwarded, responder: Responder) {
         let respond = |outcome| responder.respond(wire::response(Ok::<Outcome, ForwardError>(outcome)));
-        let bytes = if let Forwarded::Write(write) = &request { write.len() } else { 0 };
-        let Ok(permit) = Arc::clone(&self.0).try_acquire_many_owned(cost(bytes)) else {
+        let bytes = if let Forwarded::Write(_, write) = &request { write.len() } else { 0 };
+        let Ok(permit) = Arc::clone(&self.room).try_acquire_many_owned(cost(bytes)) else {
             return respond(Outcome::Busy);
         };
+        let proposer = self.proposer.clone();
         V::spawn(async move {
-            respond(request.run(&replica).await);
+            respond(proposer.run(&replica, request).await);
             drop(permit);
         });
     }
@@ -172,18 +205,18 @@ async fn until_replaced<V: Version>(
 
 impl Network {
     /// Writes at the leader. The write is retried only if it certainly was not appended.
-    pub async fn write<V: Version, R: DeserializeOwned>(
+    pub async fn write<V: Version, R: Replica>(
         &self,
-        replica: &impl Replica,
-        write: impl Serialize,
+        replica: &R,
+        write: R::Write,
         time: Duration,
-    ) -> Result<Written<R>, ForwardError> {
+    ) -> Result<Written<R::Response>, ForwardError> {
         let deadline = Instant::now() + time.min(TIMEOUT_MAX);
         let write =
-            postcard::to_vec(&write).map_err(|error| ForwardError::Unsupported(format!("{error:?}")))?;
-        let request = Forwarded::Write(write.into());
-        let (index, data) = self.forward::<V>(replica, request, deadline).await?;
-        Ok(Written { index, data: postcard::from_bytes(&data).map_err(|_| ForwardError::OutcomeUnknown)? })
+            Format::Cbor.encode(&write).map_err(|error| ForwardError::Unsupported(error.to_string()))?;
+        let request = Forwarded::Write(Format::Cbor, write.into());
+        let (index, data) = self.forward::<V, R>(replica, request, deadline).await?;
+        Ok(Written { index, data: Format::Cbor.decode(&data).map_err(|_| ForwardError::OutcomeUnknown)? })
     }
 
     /// Waits until this member has applied everything that was committed before the call.
@@ -193,7 +226,7 @@ impl Network {
         time: Duration,
     ) -> Result<(), ForwardError> {
         let deadline = Instant::now() + time.min(TIMEOUT_MAX);
-        let (index, _) = self.forward::<V>(replica, Forwarded::Read, deadline).await?;
+        let (index, _) = self.forward::<V, _>(replica, Forwarded::Read, deadline).await?;
         match timeout::<V, _>(deadline, replica.applied(index)).await {
             Some(true) => Ok(()),
             Some(false) => Err(ForwardError::Stopped),
@@ -201,28 +234,28 @@ impl Network {
         }
     }
 
-    async fn forward<V: Version>(
+    async fn forward<V: Version, R: Replica>(
         &self,
-        replica: &impl Replica,
+        replica: &R,
         request: Forwarded,
         deadline: Instant,
     ) -> Result<(u64, Vec<u8>), ForwardError> {
-        let (is_write, kind) = match &request {
-            // An entry that cannot be replicated would block all later entries.
-            Forwarded::Write(write)
-                if write.len() + wire::WRITE_OVERHEAD_MAX > self.transport.request_bytes_max() =>
-            {
+        let proposer = self.proposer();
+        let is_write = match &request {
+            Forwarded::Write(_, write) if write.len() > proposer.write_bytes_max => {
                 return Err(ForwardError::TooLarge);
             }
-            Forwarded::Write(_) => (true, StreamKind::Msgapp),
-            Forwarded::Read => (false, StreamKind::Message),
+            Forwarded::Write(..) => true,
+            Forwarded::Read => false,
         };
         loop {
             let leader = replica.leader()?;
             let attempt = async {
                 match leader {
-                    Some(leader) if leader == self.transport.id() => request.clone().run(replica).await,
-                    Some(leader) => self.ask(leader, kind, &request, deadline).await,
+                    Some(leader) if leader == self.transport.id() => {
+                        proposer.run(replica, request.clone()).await
+                    }
+                    Some(leader) => self.ask_in_its_format::<R>(leader, &request, deadline).await,
                     None => Outcome::NotLeader,
                 }
             };
@@ -241,10 +274,38 @@ impl Network {
         }
     }
 
+    /// Converts a write and its response, if the leader reads only postcard.
+    async fn ask_in_its_format<R: Replica>(
+        &self,
+        leader: MemberId,
+        request: &Forwarded,
+        deadline: Instant,
+    ) -> Outcome {
+        let Forwarded::Write(format, write) = request else {
+            return self.ask(leader, StreamKind::Message, Choice::FIXED, request, deadline).await;
+        };
+        let choice = self.formats.of(leader);
+        if choice.format == *format {
+            return self.ask(leader, StreamKind::Msgapp, choice, request, deadline).await;
+        }
+        let request = match format.convert::<R::Write>(write, choice.format) {
+            Ok(write) => Forwarded::Write(choice.format, write.into()),
+            Err(error) => return Outcome::Unsupported(error.to_string()),
+        };
+        match self.ask(leader, StreamKind::Msgapp, choice, &request, deadline).await {
+            Outcome::Done(index, response) => {
+                let response = choice.format.convert::<R::Response>(&response, *format);
+                response.map_or(Outcome::Unknown, |response| Outcome::Done(index, response))
+            }
+            outcome => outcome,
+        }
+    }
+
     async fn ask(
         &self,
         leader: MemberId,
         kind: StreamKind,
+        choice: Choice,
         request: &Forwarded,
         deadline: Instant,
     ) -> Outcome {
@@ -257,7 +318,12 @@ impl Network {
         };
         match response.as_deref().map(wire::decode_response) {
             Ok(Ok(outcome)) => outcome,
-            Ok(Err(wire::Invalid::Refused(reason))) => Outcome::Unsupported(reason),
+            Ok(Err(Invalid::OnlyPostcard)) => {
+                self.formats.fall_back(leader, choice);
+                // The leader has not read the write, so the caller may retry it.
+                Outcome::NotLeader
+            }
+            Ok(Err(Invalid::Refused(reason))) => Outcome::Unsupported(reason),
             _ => Outcome::Unknown,
         }
     }
@@ -283,7 +349,7 @@ mod tests {
     #[test]
     fn forwarded_requests_are_limited_by_number_and_size() {
         for (bytes, admitted) in [(0, FORWARDED_MAX as usize), (1 << 20, 64), (usize::MAX, 1)] {
-            let Admission(room) = Admission::new();
+            let room = Admission::new(Proposer::new(Arc::default(), 0)).room;
             let permits: Vec<_> = std::iter::from_fn(|| room.try_acquire_many(cost(bytes)).ok()).collect();
             assert_eq!(permits.len(), admitted);
         }

@@ -13,6 +13,7 @@ use futures_util::{FutureExt, Stream, StreamExt};
 use raftring::{RequestError, Response};
 
 use crate::client::time_limit;
+use crate::formats::Choice;
 use crate::wire::{self, Append, AppendPart, Appended};
 use crate::{Client, Failure, Version};
 
@@ -46,6 +47,8 @@ pub struct Pipeline<V: Version, S> {
     has_yielded: bool,
     /// The parts of the last append that wait for room.
     parts: VecDeque<AppendPart<V>>,
+    /// The format of `parts`.
+    choice: Choice,
     sent: VecDeque<Sent<V>>,
     /// The bytes in `sent`.
     bytes: usize,
@@ -58,6 +61,7 @@ pub struct Pipeline<V: Version, S> {
 
 struct Sent<V: Version> {
     response: Result<Response, Failure>,
+    choice: Choice,
     bytes: usize,
     timeout: Duration,
     prev: Option<V::LogId>,
@@ -86,6 +90,7 @@ impl<V: Version, S> Pipeline<V, S> {
             input: Some(input),
             has_yielded: false,
             parts: VecDeque::new(),
+            choice: Choice::FIXED,
             sent: VecDeque::new(),
             bytes: 0,
             is_first: true,
@@ -163,7 +168,9 @@ impl<V: Version, S: Stream<Item = Append<V>> + Unpin> Pipeline<V, S> {
     }
 
     fn cut(&mut self, request: &Append<V>) {
-        match wire::encode_append(request, self.client.request_bytes_max()) {
+        let Client { network, member, .. } = &*self.client;
+        self.choice = if request.entries.is_empty() { Choice::FIXED } else { network.formats.of(*member) };
+        match wire::encode_append(self.choice.format, request, self.client.request_bytes_max()) {
             Ok(parts) => self.parts = parts.into(),
             Err(error) => self.fail(self.client.unreachable(&error), request.last()),
         }
@@ -178,7 +185,15 @@ impl<V: Version, S: Stream<Item = Append<V>> + Unpin> Pipeline<V, S> {
         match network.transport.request(*member, *appends, body, timeout) {
             Ok(response) => {
                 self.bytes += bytes;
-                self.sent.push_back(Sent { response: Ok(response), bytes, timeout, prev, last, is_reported });
+                self.sent.push_back(Sent {
+                    response: Ok(response),
+                    choice: self.choice,
+                    bytes,
+                    timeout,
+                    prev,
+                    last,
+                    is_reported,
+                });
             }
             Err(error) => self.fail(self.client.failed(error, self.timeout), last),
         }
@@ -196,6 +211,7 @@ impl<V: Version, S: Stream<Item = Append<V>> + Unpin> Pipeline<V, S> {
         self.parts.clear();
         self.sent.push_back(Sent {
             response: Err(error),
+            choice: self.choice,
             bytes: 0,
             timeout: self.timeout,
             prev: None,
@@ -214,7 +230,7 @@ impl<V: Version, S: Stream<Item = Append<V>> + Unpin> Pipeline<V, S> {
             (Err(error), _) => return Err(error),
             (Ok(_), response) => response.unwrap_or(Err(RequestError::LinkLost)).map_err(failed)?,
         };
-        Ok(match self.client.read::<Appended<V>>(&response)? {
+        Ok(match self.client.read::<Appended<V>>(sent.choice, &response)? {
             Appended::All => Ok(sent.last),
             Appended::Part(last) => Ok(last),
             Appended::HigherVote(vote) => Err(Rejected::HigherVote(vote)),

@@ -152,11 +152,12 @@ pub(crate) fn serve<V: Version, M: Member<V>>(
     dispatcher: &Arc<Dispatcher>,
     group: GroupId,
     member: M,
+    forwarded: Admission,
 ) -> Opened {
     let (opened, mut arrived) = dispatcher.open(group);
     let server = Arc::new(Server {
         member,
-        forwarded: Admission::new(),
+        forwarded,
         receiving: Mutex::new(None),
         is_closed: AtomicBool::new(false),
     });

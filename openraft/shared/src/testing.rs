@@ -14,6 +14,8 @@ impl Version for Tested {
     type Vote = (u64, u64);
     type LogId = Id;
     type Entry = (Id, String);
+    type DefaultEntry = Self::Entry;
+    type Write = String;
     type VoteRequest = (Self::Vote, Option<Id>);
     type SnapshotMeta = Option<Id>;
 
@@ -23,6 +25,15 @@ impl Version for Tested {
 
     fn log_id(entry: &Self::Entry) -> Id {
         entry.0
+    }
+
+    /// An empty text stands for a blank entry.
+    fn write_of((_, text): &Self::Entry) -> Option<&String> {
+        (!text.is_empty()).then_some(text)
+    }
+
+    fn entry_of(id: Id, text: String) -> Self::Entry {
+        (id, text)
     }
 
     fn snapshot_end(meta: &Option<Id>) -> Option<&Id> {

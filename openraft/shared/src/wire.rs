@@ -8,23 +8,30 @@
 //! A request for a raft group other than 0 is prefixed with `0xf2` and the id of the group, in 8 bytes.
 //!
 //! The data of an append is its entries, one after another. The data of a snapshot part is bytes of the
-//! snapshot, and the data of a forwarded write is the write.
+//! snapshot, after its metadata if it is the last part. The data of a forwarded write is the write.
+//!
+//! Entries, metadata, writes and their results have the application's types. They are in CBOR with version 3, and in postcard
+//! with version 1, which is the only one of raftring 0.10.0 and earlier. Requests without such types always have version 1.
 
-use std::convert::Infallible;
 use std::fmt;
 
 use bytes::Bytes;
-use postcard::{DeserializerError, SerializerError, UnexpectedEnd};
 use raftring::GroupId;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use crate::Version;
+use crate::encoding::fixed::{self, take};
+use crate::encoding::{EncodingError, Format};
 use crate::forward::Forwarded;
+use crate::{Version, wire_entry};
 
 /// The first byte of each request has these bits, and the version in the others.
 const MARK: u8 = 0xf0;
 
-const VERSION: u8 = 1;
+const WITH_POSTCARD: u8 = MARK | 1;
+const WITH_CBOR: u8 = MARK | 3;
+
+/// The reason with which raftring 0.10.0 and earlier refuse a request with CBOR.
+const CBOR_REFUSAL: &[u8] = b"version 3 of the requests is not supported";
 
 /// The first byte of a request for a group, whose number and request follow. Earlier releases refuse it.
 const GROUPED: u8 = MARK | 2;
@@ -35,6 +42,9 @@ pub(crate) const GROUP_BYTES: usize = 1 + size_of::<u64>();
 /// An append is split into requests of about this size, so that the follower writes while the next request
 /// arrives.
 const APPEND_BYTES: usize = 1 << 20;
+
+/// The first capacity of a request, which suffices for a heartbeat or one small entry.
+const REQUEST_BYTES: usize = 256;
 
 /// The overhead of an append with one entry, in addition to the write: its group, a vote and three log ids.
 pub(crate) const WRITE_OVERHEAD_MAX: usize = 1024;
@@ -114,25 +124,36 @@ pub(crate) struct AppendPart<V: Version> {
 }
 
 /// A value cannot be sent.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum Unsendable {
-    /// The value's type cannot be encoded.
-    Encoding(SerializerError<Infallible, Infallible>),
+    /// The value cannot be encoded.
+    #[error("a value cannot be encoded: {0}")]
+    Encoding(#[from] EncodingError),
     /// An entry of this size does not fit into a frame.
+    #[error("an entry of {0} bytes is too large: raise `frames.frame_bytes_max` of all members")]
     TooLarge(usize),
 }
 
 /// The bytes are not a valid request or response.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub(crate) enum Invalid {
+    #[error("version {0} of the requests is not supported")]
     Version(u8),
+    #[error("{0} is not a known kind")]
     Kind(u8),
-    Encoding(DeserializerError<UnexpectedEnd, Infallible>),
+    #[error("a value cannot be decoded: {0}")]
+    Encoding(#[from] EncodingError),
     /// The indexes of the entries are not contiguous.
+    #[error("entries are missing")]
     Gap,
     /// An index that no log reaches.
+    #[error("an index is too large")]
     Index,
+    /// The other member has refused the request, because it reads only postcard.
+    #[error("it runs raftring 0.10.0 or earlier, and gets the next request in its format")]
+    OnlyPostcard,
     /// The other member has refused the request, for this reason.
+    #[error("{0}")]
     Refused(String),
 }
 
@@ -160,13 +181,23 @@ pub(crate) fn group_of(request: &Bytes) -> (GroupId, Bytes) {
     }
 }
 
-fn encode(kind: u8, value: &impl Serialize) -> Result<Vec<u8>, Unsendable> {
-    push(vec![MARK | VERSION, kind], value)
+fn first_byte(format: Format) -> u8 {
+    match format {
+        Format::Cbor => WITH_CBOR,
+        Format::Postcard => WITH_POSTCARD,
+    }
 }
 
-fn push(mut bytes: Vec<u8>, value: &impl Serialize) -> Result<Vec<u8>, Unsendable> {
-    postcard::to_extend(value, &mut bytes).map_err(Unsendable::Encoding)?;
-    Ok(bytes)
+/// Begins a request whose data will have this format.
+fn begin(format: Format, kind: u8, values: &impl Serialize) -> Result<Vec<u8>, Unsendable> {
+    let mut request = Vec::with_capacity(REQUEST_BYTES);
+    request.extend([first_byte(format), kind]);
+    fixed::push(&mut request, values)?;
+    Ok(request)
+}
+
+fn encode(kind: u8, values: &impl Serialize) -> Result<Vec<u8>, Unsendable> {
+    begin(Format::Postcard, kind, values)
 }
 
 /// Encodes a vote request: the candidate's vote, the id of its last entry, and whether a leadership transfer
@@ -190,33 +221,44 @@ pub fn encode_transfer(request: &impl Serialize) -> Result<Vec<u8>, Unsendable> 
 
 pub(crate) fn encode_forwarded(request: &Forwarded) -> Vec<u8> {
     match request {
-        Forwarded::Write(write) => [&[MARK | VERSION, WRITE][..], write].concat(),
-        Forwarded::Read => vec![MARK | VERSION, READ],
+        Forwarded::Write(format, write) => [&[first_byte(*format), WRITE][..], write].concat(),
+        Forwarded::Read => vec![WITH_POSTCARD, READ],
     }
 }
 
 /// Encodes the header of a snapshot part. The part's data follows.
 pub(crate) fn encode_snapshot<V: Version>(
+    format: Format,
     transfer: u64,
     offset: u64,
     end: Option<(&V::Vote, &V::SnapshotMeta)>,
 ) -> Result<Vec<u8>, Unsendable> {
-    encode(SNAPSHOT, &(transfer, offset, end))
+    let mut part = begin(format, SNAPSHOT, &(transfer, offset, end.map(|(vote, _)| vote)))?;
+    if let Some((_, meta)) = end {
+        format.push(&mut part, meta)?;
+    }
+    Ok(part)
 }
 
 /// Splits an append into requests of at most `bytes_max` bytes.
 pub(crate) fn encode_append<V: Version>(
+    format: Format,
     request: &Append<V>,
     bytes_max: usize,
 ) -> Result<Vec<AppendPart<V>>, Unsendable> {
-    let head = |prev: &Option<V::LogId>| encode(APPEND, &(&request.vote, prev, &request.commit));
+    let head = |prev: &Option<V::LogId>| begin(format, APPEND, &(&request.vote, prev, &request.commit));
     let mut parts = Vec::with_capacity(1);
     let mut part =
         AppendPart { body: head(&request.prev)?, prev: request.prev.clone(), last: request.prev.clone() };
     let mut is_empty = true;
     for entry in &request.entries {
         let start = part.body.len();
-        part.body = push(part.body, entry)?;
+        wire_entry::push::<V>(format, &mut part.body, entry)?;
+        if is_empty {
+            // The other entries are probably as large as the first.
+            let others = (part.body.len() - start).saturating_mul(request.entries.len() - 1);
+            part.body.reserve(others.min(APPEND_BYTES));
+        }
         if !is_empty && part.body.len() > APPEND_BYTES.min(bytes_max) {
             let prev = part.last.clone();
             let mut body = head(&prev)?;
@@ -234,13 +276,6 @@ pub(crate) fn encode_append<V: Version>(
     Ok(parts)
 }
 
-/// Reads the next value, and leaves what follows it.
-fn take<'a, T: Deserialize<'a>>(bytes: &mut &'a [u8]) -> Result<T, Invalid> {
-    let (value, rest) = postcard::take_from_bytes(bytes).map_err(Invalid::Encoding)?;
-    *bytes = rest;
-    Ok(value)
-}
-
 /// openraft computes the index after a log id, which must not overflow.
 fn check<V: Version>(id: Option<&V::LogId>) -> Result<(), Invalid> {
     if id.is_some_and(|id| V::index(id) == u64::MAX) { Err(Invalid::Index) } else { Ok(()) }
@@ -249,43 +284,55 @@ fn check<V: Version>(id: Option<&V::LogId>) -> Result<(), Invalid> {
 impl<V: Version> Request<V> {
     pub(crate) fn decode(request: &Bytes) -> Result<Self, Invalid> {
         let (&[first, kind], mut rest) = request.split_first_chunk().ok_or(Invalid::Kind(0))?;
-        if first != MARK | VERSION {
-            return Err(Invalid::Version(first & !MARK));
-        }
+        let format = match first {
+            WITH_CBOR => Format::Cbor,
+            WITH_POSTCARD => Format::Postcard,
+            _ => return Err(Invalid::Version(first & !MARK)),
+        };
         let rest = &mut rest;
         match kind {
-            APPEND => decode_append(rest).map(Self::Append),
+            APPEND => decode_append(format, rest).map(Self::Append),
             VOTE => decode_vote::<V>(rest).map(Self::Vote),
             PRE_VOTE => decode_vote::<V>(rest).map(Self::PreVote),
             TRANSFER_LEADER => {
-                let (from, to, last): (_, _, Option<V::LogId>) = take(rest)?;
+                let (from, to, last): (_, _, Option<V::LogId>) = fixed::decode(rest)?;
                 check::<V>(last.as_ref())?;
                 Ok(Self::TransferLeader(from, to, last))
             }
             SNAPSHOT => {
-                let (transfer, offset, end): (_, _, Option<(V::Vote, V::SnapshotMeta)>) = take(rest)?;
-                if let Some((_, meta)) = &end {
-                    check::<V>(V::snapshot_end(meta))?;
+                let (transfer, offset, vote): (_, _, Option<V::Vote>) = take(rest)?;
+                let mut end = None;
+                if let Some(vote) = vote {
+                    let meta = format.take(rest)?;
+                    check::<V>(V::snapshot_end(&meta))?;
+                    end = Some((vote, meta));
                 }
                 let data = request.slice_ref(rest);
                 Ok(Self::Snapshot(SnapshotPart { transfer, offset, end, data }))
             }
-            WRITE => Ok(Self::Forwarded(Forwarded::Write(request.slice_ref(rest)))),
+            WRITE => Ok(Self::Forwarded(Forwarded::Write(format, request.slice_ref(rest)))),
             READ if rest.is_empty() => Ok(Self::Forwarded(Forwarded::Read)),
             _ => Err(Invalid::Kind(kind)),
         }
     }
 }
 
-/// The rest after the first two values is decoded if it has the form that this version expects. Otherwise the
-/// request is for a regular election, which a member may refuse while it hears from its leader.
-fn decode_vote<V: Version>(rest: &[u8]) -> Result<V::VoteRequest, Invalid> {
-    let (vote, last): (V::Vote, Option<V::LogId>) = take(&mut { rest })?;
+/// A request in the form of another version of openraft is for a regular election, which a member may refuse while it hears
+/// from its leader. See [`encode_vote`] for the forms.
+fn decode_vote<V: Version>(request: &[u8]) -> Result<V::VoteRequest, Invalid> {
+    let mut transfer = request;
+    let (vote, last): (V::Vote, Option<V::LogId>) = take(&mut transfer)?;
     check::<V>(last.as_ref())?;
-    Ok(take(&mut { rest }).unwrap_or_else(|_| V::vote_request(vote, last)))
+    if let Ok(request) = fixed::decode(request) {
+        return Ok(request);
+    }
+    if !transfer.is_empty() && fixed::decode::<bool>(transfer).is_err() {
+        fixed::decode::<Option<V::Vote>>(transfer)?;
+    }
+    Ok(V::vote_request(vote, last))
 }
 
-fn decode_append<V: Version>(rest: &mut &[u8]) -> Result<Append<V>, Invalid> {
+fn decode_append<V: Version>(format: Format, rest: &mut &[u8]) -> Result<Append<V>, Invalid> {
     let (vote, prev, commit): (_, Option<V::LogId>, Option<V::LogId>) = take(rest)?;
     check::<V>(prev.as_ref())?;
     check::<V>(commit.as_ref())?;
@@ -293,7 +340,7 @@ fn decode_append<V: Version>(rest: &mut &[u8]) -> Result<Append<V>, Invalid> {
     let mut entries: Vec<V::Entry> = Vec::with_capacity(2 * rest.len() / size_of::<V::Entry>().max(1));
     let mut next = prev.as_ref().map_or(0, |id| V::index(id) + 1);
     while !rest.is_empty() {
-        let entry = take(rest)?;
+        let entry = wire_entry::take::<V>(format, rest)?;
         if V::index(&V::log_id(&entry)) != next {
             return Err(Invalid::Gap);
         }
@@ -305,8 +352,9 @@ fn decode_append<V: Version>(rest: &mut &[u8]) -> Result<Append<V>, Invalid> {
 
 /// Encodes raft's result as a response. A raft that is shut down returns an error.
 pub fn response<T: Serialize, E: fmt::Display>(answer: Result<T, E>) -> Vec<u8> {
+    let mut response = vec![ANSWERED];
     match answer {
-        Ok(value) => push(vec![ANSWERED], &value).unwrap_or_else(|error| refuse(&error)),
+        Ok(value) => fixed::push(&mut response, &value).map_or_else(|error| refuse(&error), |()| response),
         Err(error) => refuse(&error),
     }
 }
@@ -318,42 +366,12 @@ pub fn refuse(reason: &impl fmt::Display) -> Vec<u8> {
     response
 }
 
-pub(crate) fn decode_response<'a, T: Deserialize<'a>>(response: &'a [u8]) -> Result<T, Invalid> {
+pub(crate) fn decode_response<T: DeserializeOwned>(response: &[u8]) -> Result<T, Invalid> {
     match response.split_first() {
-        Some((&ANSWERED, mut value)) => take(&mut value),
+        Some((&ANSWERED, value)) => Ok(fixed::decode(value)?),
+        Some((&REFUSED, CBOR_REFUSAL)) => Err(Invalid::OnlyPostcard),
         Some((&REFUSED, reason)) => Err(Invalid::Refused(String::from_utf8_lossy(reason).into_owned())),
         _ => Err(Invalid::Kind(response.first().copied().unwrap_or_default())),
-    }
-}
-
-impl fmt::Display for Unsendable {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Encoding(error) => write!(f, "a type of the application cannot be encoded: {error:?}"),
-            Self::TooLarge(bytes) => {
-                write!(
-                    f,
-                    "an entry of {bytes} bytes is too large: raise `frames.frame_bytes_max` of all members"
-                )
-            }
-        }
-    }
-}
-
-impl fmt::Display for Invalid {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Version(version) => write!(f, "version {version} of the requests is not supported"),
-            Self::Kind(kind) => write!(f, "{kind} is not a known kind"),
-            Self::Encoding(error) => write!(
-                f,
-                "a value cannot be decoded ({error:?}): all members need the same types, and types that postcard can \
-                 read, without `untagged`, `flatten` or `serde_json::Value`"
-            ),
-            Self::Gap => f.write_str("entries are missing"),
-            Self::Index => f.write_str("an index is too large"),
-            Self::Refused(reason) => f.write_str(reason),
-        }
     }
 }
 
@@ -386,7 +404,7 @@ mod tests {
     fn an_append_is_cut_into_parts_that_follow_on_each_other() {
         for (len, bytes_max, parts) in [(10, 1_000, 1), (600, 1_000, 2), (APPEND_BYTES, 1 << 24, 3)] {
             let request = append(len);
-            let encoded = encode_append(&request, bytes_max).expect("entries that fit");
+            let encoded = encode_append(Format::Cbor, &request, bytes_max).expect("entries that fit");
             assert_eq!(encoded.len(), parts, "{len}");
             let mut prev = request.prev;
             let mut entries = Vec::new();
@@ -401,13 +419,13 @@ mod tests {
             }
             assert_eq!(entries, request.entries);
         }
-        assert!(matches!(encode_append(&append(1_000), 1_000), Err(Unsendable::TooLarge(_))));
+        assert!(matches!(encode_append(Format::Cbor, &append(1_000), 1_000), Err(Unsendable::TooLarge(_))));
     }
 
     #[test]
     fn a_heartbeat_has_no_entries() {
         let request = Append { entries: Vec::new(), ..append(0) };
-        let parts = encode_append(&request, 1_000).expect("it fits");
+        let parts = encode_append(Format::Cbor, &request, 1_000).expect("it fits");
         assert_eq!((parts.len(), parts[0].last), (1, Some((2, 4))));
         assert!(decode_append(&parts[0].body).entries.is_empty());
     }
@@ -417,11 +435,13 @@ mod tests {
         let vote = |index| encode_vote(&(VOTE_3, Some((2_u64, index)), false)).expect("valid");
         let end = Some((2, 9));
         let requests = [
-            encode_append(&append(20), 1_000).expect("it fits").remove(0).body,
+            encode_append(Format::Cbor, &append(20), 1_000).expect("it fits").remove(0).body,
             vote(9),
             encode_pre_vote(&(VOTE_3, end, false)).expect("valid"),
             encode_transfer(&(VOTE_3, 1_u64, end)).expect("valid"),
-            encode_snapshot::<Tested>(7, 0, Some((&VOTE_3, &end))).expect("valid"),
+            encode_append(Format::Postcard, &append(20), 1_000).expect("it fits").remove(0).body,
+            encode_snapshot::<Tested>(Format::Cbor, 7, 0, Some((&VOTE_3, &end))).expect("valid"),
+            encode_snapshot::<Tested>(Format::Postcard, 7, 0, Some((&VOTE_3, &end))).expect("valid"),
         ];
         for request in requests {
             assert!(is_ours(&request) && decode(&request).is_ok());
@@ -435,13 +455,30 @@ mod tests {
                 }
             }
             let mut newer = request;
-            newer[0] += 1;
-            assert!(matches!(decode(&newer), Err(Invalid::Version(2))));
+            newer[0] = MARK | 4;
+            assert!(matches!(decode(&newer), Err(Invalid::Version(4))));
         }
         assert!(matches!(decode(&vote(u64::MAX)), Err(Invalid::Index)));
         let gap = Append { prev: Some((2, 3)), ..append(1) };
-        let gap = encode_append(&gap, 1_000).expect("it fits").remove(0).body;
+        let gap = encode_append(Format::Cbor, &gap, 1_000).expect("it fits").remove(0).body;
         assert!(matches!(decode(&gap), Err(Invalid::Gap)));
+    }
+
+    #[test]
+    fn bytes_after_a_request_or_a_response_are_refused() {
+        let last: Option<Id> = Some((2, 9));
+        for request in [
+            encode_vote(&(VOTE_3, last, Some(VOTE_3))),
+            encode_pre_vote(&(VOTE_3, last, false)),
+            encode_transfer(&(VOTE_3, 1_u64, last)),
+        ] {
+            let longer = [request.expect("valid"), vec![0]].concat();
+            assert!(matches!(decode(&longer), Err(Invalid::Encoding(EncodingError::Leftover))));
+        }
+        assert!(matches!(
+            decode_response::<u64>(&[0, 7, 0]),
+            Err(Invalid::Encoding(EncodingError::Leftover))
+        ));
     }
 
     #[test]

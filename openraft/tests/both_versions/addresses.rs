@@ -72,7 +72,7 @@ async fn members_with_a_secret_listen_on_all_addresses_and_are_stored_without_a_
         secure(&mut config, SECRET);
         let network = Network::start(config, &cores).expect("valid settings");
         let port = network.transport().local_addr().expect("it listens").port();
-        Member::on(network, id, format!("127.0.0.1:{port}"), empty_disk()).await
+        Member::on(network, id, format!("127.0.0.1:{port}"), empty_disk(id)).await
     };
     let (leader, learner) = (start(1).await, start(2).await);
     leader.bootstrap().await;
@@ -90,7 +90,7 @@ async fn addresses_can_be_derived_from_the_id() {
         let (id, addresses) = (config.id.0, addresses.clone());
         let network = Network::<Types>::start(config, &cores).expect("valid settings");
         let network = network.with_addresses(move |id, _| addresses[*id as usize - 1].clone());
-        Member::on(network, id, "the port of another network".to_owned(), empty_disk()).await
+        Member::on(network, id, "the port of another network".to_owned(), empty_disk(id)).await
     };
     let (leader, learner) = (start(first).await, start(second).await);
     leader.bootstrap().await;
@@ -166,7 +166,7 @@ async fn a_member_that_has_left_and_returned_reaches_all_as_the_leader() {
 async fn a_leader_that_has_moved_reaches_a_member_that_has_missed_that() {
     let cores = cores();
     for (mover, sleeper) in [(1, 2), (2, 1)] {
-        let (disk, of_sleeper) = (empty_disk(), empty_disk());
+        let (disk, of_sleeper) = (empty_disk(mover), empty_disk(sleeper));
         let address = free_port(own_host());
         let wake = async || {
             let (mut config, _) = config(sleeper);
@@ -208,7 +208,7 @@ async fn a_leader_that_has_moved_reaches_a_member_that_has_missed_that() {
 async fn a_group_reaches_a_member_that_has_moved_whatever_another_group_stores() {
     let cores = cores();
     let replica = async |of: &Member, group: u64| {
-        Member::on(of.network.group(group), of.id, of.address.clone(), empty_disk()).await
+        Member::on(of.network.group(group), of.id, of.address.clone(), empty_disk(of.id)).await
     };
     let (one, two) = (Member::start(1, &cores).await, Member::start(2, &cores).await);
     let leaders = [replica(&one, 1).await, replica(&one, 2).await];

@@ -1,7 +1,9 @@
 //! What is the same in the tests for openraft 0.9 and 0.10. The test program that includes this has the types of its version.
 
 mod addresses;
+mod any_types;
 mod slow_link;
+mod stored;
 
 use std::collections::BTreeMap;
 use std::net::TcpListener;
@@ -24,26 +26,28 @@ use crate::{
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
 pub(crate) const PATIENCE: Option<Duration> = Some(TIMEOUT);
 
+pub(crate) const CLUSTER: u64 = 0x1000;
+
 /// The smallest frame limit there is.
 const FRAME_BYTES_MAX: usize = 64 << 10;
 
 pub(crate) fn config(id: u64) -> (Config, String) {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let address = listener.local_addr().expect("it is bound").to_string();
-    let mut config = Config::new(id, 0x1000);
+    let mut config = Config::new(id, CLUSTER);
     config.listen = Listen::Listener(listener);
     config.frames.frame_bytes_max = FRAME_BYTES_MAX;
     (config.dial_timeout, config.read_timeout, config.write_timeout) = (TIMEOUT, TIMEOUT, TIMEOUT);
     (config, address)
 }
 
-pub(crate) fn empty_disk() -> Disk {
-    Disk::with_backend(InMemoryBackend::new()).expect("an empty disk")
+pub(crate) fn empty_disk(id: u64) -> Disk {
+    Disk::with_backend(InMemoryBackend::new(), id, CLUSTER).expect("an empty disk")
 }
 
 impl Member {
     pub(crate) async fn start(id: u64, cores: &Cores) -> Self {
-        Self::open(id, cores, empty_disk()).await
+        Self::open(id, cores, empty_disk(id)).await
     }
 
     pub(crate) async fn write(&self, key: &str, value: String) -> u64 {
@@ -89,7 +93,8 @@ async fn any_member_writes_once_and_reads_the_latest_write() {
     for at in &members {
         assert_eq!(write(at, &too_large, TIMEOUT).await, Err(ForwardError::TooLarge));
     }
-    let largest = &too_large[..members[1].network.transport().request_bytes_max() - 1024 - 7];
+    // The key, the names and the lengths take 18 bytes.
+    let largest = &too_large[..members[1].network.transport().request_bytes_max() - 1024 - 18];
     write(&members[1], largest, TIMEOUT).await.expect("it can be replicated");
 
     // The leader gets a write, and cannot answer. Meanwhile its follower does not read the former value.
@@ -120,7 +125,13 @@ impl Follower for Member {
     type Network = Network<Types>;
 
     async fn start(network: &Network<Types>, file: SimulatedFile) -> Self {
-        Self::on(network.clone(), 2, String::new(), Disk::with_backend(file).expect("it can be opened")).await
+        Self::on(
+            network.clone(),
+            2,
+            String::new(),
+            Disk::with_backend(file, 2, CLUSTER).expect("it can be opened"),
+        )
+        .await
     }
 
     async fn term(&self) -> u64 {
@@ -138,7 +149,7 @@ impl Follower for Member {
     }
 
     async fn install(&self, term: u64, entries: &[Entry]) {
-        let mut leader = Machine::<Types, Map>::open(empty_disk()).expect("an empty map");
+        let mut leader = Machine::<Types, Map>::open(empty_disk(1)).expect("an empty map");
         apply(&mut leader, entries).await;
         let snapshot = leader.build_snapshot().await.expect("a snapshot");
         self.raft.install_full_snapshot(Vote::new_committed(term, 1), snapshot).await.expect("raft runs");

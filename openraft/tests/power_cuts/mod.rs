@@ -49,6 +49,14 @@ fn resize(bytes: &mut Vec<u8>, len: usize) {
 }
 
 impl SimulatedFile {
+    /// A file with these bytes, all durable.
+    pub(crate) fn durable(bytes: &[u8]) -> Self {
+        let file = Self::default();
+        file.set_len(bytes.len() as u64).expect("it is in memory");
+        file.write(0, bytes).and_then(|()| file.sync_data()).expect("it is in memory");
+        file
+    }
+
     fn lock(&self) -> MutexGuard<'_, Contents> {
         self.0.lock().expect("no panic")
     }

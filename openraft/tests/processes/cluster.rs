@@ -14,9 +14,6 @@ use raftring_testkit::{PATIENCE, ProcessCluster, example, own_host, release, wai
 /// The arguments of a member, one in each line.
 pub(crate) const ARGUMENTS: &str = "RAFTRING_TEST_MEMBER";
 
-/// The examples of 0.9.0 have this ID in their code.
-const RELEASED_CLUSTER_ID: &str = "0x1000";
-
 /// The pause between two tries.
 const PAUSE: Duration = Duration::from_millis(40);
 
@@ -71,7 +68,7 @@ pub(crate) struct Cluster {
     pub(crate) members: ProcessCluster,
     /// The version with which each member was last started.
     pub(crate) versions: BTreeMap<usize, Version>,
-    /// The name or the ID of the cluster, for today's programs.
+    /// The name of the cluster.
     pub(crate) name: &'static str,
 }
 
@@ -79,12 +76,11 @@ impl Cluster {
     /// Bootstraps a cluster of the members 1 to 3.
     pub(crate) fn new(version: Version) -> Self {
         let host = own_host();
-        let name = if matches!(version, Version::Released(_)) { RELEASED_CLUSTER_ID } else { "map" };
         let mut cluster = Self {
             client: Client(host),
             members: ProcessCluster::new(host),
             versions: BTreeMap::new(),
-            name,
+            name: "map",
         };
         (1..=3).for_each(|id| cluster.start(id, version));
         let nodes: String = (1..=3).map(|id| format!("{id}={} ", cluster.client.address(id))).collect();
@@ -101,15 +97,17 @@ impl Cluster {
 
     /// Starts a member. Its file is created only before its first start.
     pub(crate) fn start(&mut self, id: usize, version: Version) {
-        let file = self.file(id).display().to_string();
-        let arguments = [self.name, &id.to_string(), &self.client.address(id), &file];
-        let is_new = self.versions.insert(id, version).is_none();
-        // The programs of 0.9.0 take no cluster, and create their file at a start.
-        let is_released = matches!(version, Version::Released(_));
-        if is_new && !is_released {
-            assert!(Self::command(version, &["create", &file]).status().expect("it starts").success());
+        let (file, member) = (self.file(id).display().to_string(), id.to_string());
+        if self.versions.insert(id, version).is_none() {
+            let create: &[&str] = match version {
+                // The programs of 0.10.0 store their IDs at the first start.
+                Version::Released(_) => &["create", &file],
+                _ => &["create", self.name, &member, &file],
+            };
+            assert!(Self::command(version, create).status().expect("it starts").success());
         }
-        self.members.spawn(id, &mut Self::command(version, &arguments[usize::from(is_released)..]));
+        let arguments = [self.name, &member, &self.client.address(id), &file];
+        self.members.spawn(id, &mut Self::command(version, &arguments));
     }
 
     fn command(version: Version, arguments: &[&str]) -> Command {

@@ -9,6 +9,7 @@ use raftring_openraft::Disk;
 use raftring_testkit::{Need, skip};
 
 use super::{append, entries};
+use crate::both_versions::CLUSTER;
 
 /// A directory with mount points, which are unmounted when it is dropped.
 struct Mounts(PathBuf);
@@ -28,7 +29,7 @@ impl Drop for Mounts {
 }
 
 fn open(directory: &Path) -> Disk {
-    Disk::open(directory.join("log")).expect("it can be opened")
+    Disk::open(directory.join("log"), 1, CLUSTER).expect("it can be opened")
 }
 
 #[tokio::test]
@@ -45,7 +46,7 @@ async fn a_restart_after_a_failed_fsync_does_not_build_on_cached_pages() {
         return skip(Need::LoopDevices, "no file system can be mounted here");
     }
     let [before, after, filler] = ["before", "after", "volume/filler"].map(|name| mounts.0.join(name));
-    let mut disk = Disk::create(before.join("log")).expect("a new file");
+    let mut disk = Disk::create(before.join("log"), 1, CLUSTER).expect("a new file");
     assert!(append(&mut disk, 0..3).await && mounts.run("sync --file-system before"));
     let filled = io::copy(&mut io::repeat(0), &mut File::create(&filler).expect("a file"));
     assert_eq!(filled.map_err(|error| error.kind()), Err(io::ErrorKind::StorageFull));

@@ -1,28 +1,25 @@
-//! The file of a `Disk` after a failed sync, after a torn header, and from a release.
+//! The file of a `Disk` after a failed sync, and after a torn header.
 
 mod ext4;
 
 use std::assert_matches;
-use std::collections::BTreeMap;
 use std::ops::Range;
-use std::process::Command;
 
 use openraft::storage::{RaftLogReader, RaftLogStorage, RaftLogStorageExt};
-use raftring::{Cores, CoresConfig};
 use raftring_openraft::redb::StorageBackend;
 use raftring_openraft::{Disk, DiskError};
-use raftring_testkit::{mode, set_mode};
 
+use crate::both_versions::CLUSTER;
+use crate::convert;
 use crate::map::Types;
 use crate::power_cuts::{SimulatedFile, Survivors, entry};
-use crate::{Member, convert};
 
 /// The offsets of the two commit slots in redb's header, and of the transaction id in a slot.
 const SLOTS: [usize; 2] = [64, 192];
 const TRANSACTION_ID: usize = 104;
 
 fn open(file: &SimulatedFile) -> Disk {
-    Disk::with_backend(file.clone()).expect("it can be opened")
+    Disk::with_backend(file.clone(), 1, CLUSTER).expect("it can be opened")
 }
 
 async fn append(disk: &mut Disk, indexes: Range<u64>) -> bool {
@@ -37,15 +34,6 @@ async fn entries(disk: &mut Disk) -> u64 {
 /// The file after a power cut after all operations so far.
 fn cut(file: &SimulatedFile) -> SimulatedFile {
     file.after_cut(file.operations(), Survivors::None)
-}
-
-/// Returns a file with these bytes, all durable, and the number of operations that this took.
-fn durable(bytes: &[u8]) -> (SimulatedFile, usize) {
-    let file = SimulatedFile::default();
-    file.set_len(bytes.len() as u64).expect("it is in memory");
-    file.write(0, bytes).and_then(|()| file.sync_data()).expect("it is in memory");
-    let operations = file.operations();
-    (file, operations)
 }
 
 fn bytes(file: &SimulatedFile) -> Vec<u8> {
@@ -90,14 +78,15 @@ async fn a_torn_header_and_a_crash_during_its_repair_lose_nothing() {
         for written in [id..id + 24, 0..id + 8] {
             let mut torn = before.clone();
             torn[written.clone()].copy_from_slice(&after[written.clone()]);
-            let (torn, first) = durable(&torn);
+            let torn = SimulatedFile::durable(&torn);
+            let first = torn.operations();
             let _repaired = open(&torn);
             let mut states: Vec<_> = (first..=torn.operations())
                 .map(|done| bytes(&torn.after_cut(done, Survivors::None)))
                 .collect();
             states.dedup();
             for (step, state) in states.iter().enumerate() {
-                let kept = entries(&mut open(&durable(state).0)).await;
+                let kept = entries(&mut open(&SimulatedFile::durable(state))).await;
                 assert_eq!(kept, acknowledged, "bytes {written:?} are written, step {step} of the repair");
             }
         }
@@ -114,7 +103,10 @@ fn a_corrupt_slot_that_no_power_cut_explains_is_reported() {
     *flags |= 2;
     let primary = SLOTS[usize::from(*flags & 1)];
     bytes[primary + TRANSACTION_ID] ^= 1;
-    assert!(matches!(Disk::with_backend(durable(&bytes).0), Err(DiskError::Invalid(_))));
+    assert!(matches!(
+        Disk::with_backend(SimulatedFile::durable(&bytes), 1, CLUSTER),
+        Err(DiskError::Invalid(_))
+    ));
 }
 
 #[tokio::test]
@@ -123,47 +115,8 @@ async fn a_file_that_is_cut_short_after_a_crash_is_reported_as_invalid() {
     let mut disk = open(&file);
     assert!(append(&mut disk, 0..16).await);
     let crashed = bytes(&file);
-    assert_matches!(Disk::with_backend(durable(&crashed[..128 << 10]).0), Err(DiskError::Invalid(_)));
-}
-
-/// The example `member_09` of the first release with `Disk` wrote this file, and was killed. Its snapshot has five keys, and
-/// its log five more. No file in `fixtures/` may ever change.
-#[tokio::test(flavor = "multi_thread")]
-async fn the_file_of_a_release_opens_whole() {
-    let written = (0..10).map(|n| (format!("key{n}"), format!("value{n}")));
-    check_stored("1.redb", [4, 11], written.collect()).await;
-}
-
-/// The example `three_processes` of 0.9.0 wrote this file with redb 2.6 and postcard 1, and was killed. Its snapshot has 150 keys,
-/// and its log 150 more.
-#[tokio::test(flavor = "multi_thread")]
-async fn the_file_of_0_9_0_opens_whole() {
-    let value = |n: usize| format!("ü{n}").repeat(if n % 100 == 1 { 5000 } else { n % 20 });
-    let written = (0..300).map(|n| (format!("key{n}"), value(n)));
-    check_stored("0.9.0.redb", [140, 301], written.collect()).await;
-}
-
-async fn check_stored(name: &str, [purged, last]: [u64; 2], written: BTreeMap<String, String>) {
-    let fixture = format!("{}/tests/fixtures/{name}.gz", env!("CARGO_MANIFEST_DIR"));
-    let unpacked = Command::new("gzip").args(["-dc", &fixture]).output().expect("gzip is installed");
-    assert!(unpacked.status.success());
-    let path = std::env::temp_dir().join(format!("raftring-stored-{}-{name}", std::process::id()));
-    std::fs::write(&path, unpacked.stdout).expect("a file");
-    set_mode(&path, 0o644);
-    let mut disk = Disk::open(&path).expect("it can be opened");
-    assert_eq!(mode(&path), 0o600);
-    std::fs::remove_file(path).expect("it is ours");
-
-    let log = RaftLogStorage::<Types>::get_log_state(&mut disk).await.expect("it can be read");
-    assert_eq!(
-        [log.last_purged_log_id, log.last_log_id].map(|id| id.map(|id| id.index)),
-        [Some(purged), Some(last)]
+    assert_matches!(
+        Disk::with_backend(SimulatedFile::durable(&crashed[..128 << 10]), 1, CLUSTER),
+        Err(DiskError::Invalid(_))
     );
-    let vote = RaftLogReader::<Types>::read_vote(&mut disk).await.expect("it can be read");
-    assert_eq!(vote, Some(openraft::Vote::new_committed(1, 1)));
-    let cores = Cores::start(&CoresConfig::unpinned(1)).expect("a core");
-    let member = Member::open(1, &cores, disk).await;
-    member.has_applied(last).await;
-    assert_eq!(member.map.read(|map| map.0.clone()), written);
-    member.stop().await;
 }

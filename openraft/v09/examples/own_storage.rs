@@ -1,7 +1,7 @@
 //! A member with a shared secret, as an existing application starts it. `Disk` and `Machine` stand in for its own storage.
 //!
 //!     (umask 077; openssl rand -hex 32 >cluster.secret)
-//!     cargo run -p raftring-openraft-09 --example own_storage -- create one.redb
+//!     cargo run -p raftring-openraft-09 --example own_storage -- create my-map 1 one.redb
 //!     cargo run -p raftring-openraft-09 --example own_storage -- my-map 1 one.redb
 
 mod map;
@@ -20,12 +20,17 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let arguments = Vec::from_iter(std::env::args().skip(1));
     let (cluster, id, file) = match &arguments[..] {
         // A start never creates the storage, so that it fails after a wrong path or with an unmounted volume.
-        [command, file] if command == "create" => return Ok(Disk::create(file).map(drop)?),
+        [command, cluster, id, file] if command == "create" => {
+            return Ok(Disk::create(file, id.parse::<u64>()?, ClusterId::from_name(cluster)).map(drop)?);
+        }
         [cluster, id, file] => (cluster, id.parse::<u64>()?, file),
-        _ => return Err("give `create FILE` once for a new member, and then CLUSTER ID FILE".into()),
+        _ => {
+            return Err(
+                "give `create CLUSTER ID FILE` once for a new member, and then CLUSTER ID FILE".into()
+            );
+        }
     };
-    let log_store = Disk::open(file)?;
-    log_store.claim(ClusterId::from_name(cluster), id)?;
+    let log_store = Disk::open(file, id, ClusterId::from_name(cluster))?;
     let state_machine = Machine::<TypeConfig, Map>::open(log_store.clone())?;
     let raft_config = Arc::new(openraft::Config::default());
 

@@ -45,34 +45,38 @@ pub struct Disk {
 
 impl Disk {
     /// Creates the file of a new member in an existing directory, with mode 0600. After a kill it can be called again.
+    /// The file belongs to this member of this cluster, whose IDs are those of `raftring::Config::new`.
     ///
     /// Call it in a separate command, and never because [`Disk::open`] has failed: a member that runs under its old ID
     /// without its vote and its log can lose committed writes.
     ///
     /// # Errors
-    /// [`DiskError::Exists`] if a member has stored anything in the file. Also if the file is in use or cannot be written.
-    pub fn create(path: impl AsRef<Path>) -> Result<Self, DiskError> {
-        Store::create(path.as_ref()).map(Self::new)
+    /// [`DiskError::Exists`] if a member has stored anything in the file. Also if the file is in use, has another owner, or
+    /// cannot be written.
+    pub fn create(
+        path: impl AsRef<Path>,
+        member: impl Into<MemberId>,
+        cluster: impl Into<ClusterId>,
+    ) -> Result<Self, DiskError> {
+        Store::create(path.as_ref(), member.into(), cluster.into()).map(Self::new)
     }
 
     /// Opens a file that [`Disk::create`] has made. It blocks while it checks the file, which it also rewrites after a crash.
     ///
+    /// A file of raftring 0.10.0 or earlier gets these IDs if it has none. [`Machine::open`] or `Raft::new` then migrates it.
+    ///
     /// If all users of the machine have rights to the file, it removes those and logs a warning.
     ///
     /// # Errors
-    /// [`DiskError::Missing`] after a wrong path, an unmounted volume or a lost disk. Also if the file is in use, cannot be
+    /// [`DiskError::Missing`] after a wrong path, an unmounted volume or a lost disk. [`DiskError::OtherOwner`] for the file of
+    /// another member or cluster, whose log this member would otherwise serve as its own. Also if the file is in use, cannot be
     /// read or written, is damaged, or is not such a log.
-    pub fn open(path: impl AsRef<Path>) -> Result<Self, DiskError> {
-        Store::open(path.as_ref()).map(Self::new)
-    }
-
-    /// Refuses the file of another member or cluster, whose log this member would otherwise serve as its own. The first call
-    /// stores the ids. Call it at each start, before `Raft::new`. It blocks.
-    ///
-    /// # Errors
-    /// [`DiskError::OtherOwner`] if an earlier call had other ids. Also if the file cannot be read or written.
-    pub fn claim(&self, cluster: impl Into<ClusterId>, member: impl Into<MemberId>) -> Result<(), DiskError> {
-        self.store.claim(cluster.into(), member.into())
+    pub fn open(
+        path: impl AsRef<Path>,
+        member: impl Into<MemberId>,
+        cluster: impl Into<ClusterId>,
+    ) -> Result<Self, DiskError> {
+        Store::open(path.as_ref(), member.into(), cluster.into()).map(Self::new)
     }
 
     /// Uses a storage backend instead of a file, such as
@@ -80,9 +84,13 @@ impl Disk {
     /// application must notice itself if a member has lost its storage.
     ///
     /// # Errors
-    /// If the backend is in use, cannot be read or written, is damaged, or is not such a log.
-    pub fn with_backend(backend: impl StorageBackend) -> Result<Self, DiskError> {
-        Store::with_backend(backend).map(Self::new)
+    /// If the backend is in use, has another owner, cannot be read or written, is damaged, or is not such a log.
+    pub fn with_backend(
+        backend: impl StorageBackend,
+        member: impl Into<MemberId>,
+        cluster: impl Into<ClusterId>,
+    ) -> Result<Self, DiskError> {
+        Store::with_backend(backend, member.into(), cluster.into()).map(Self::new)
     }
 
     fn new(store: Store) -> Self {
@@ -92,9 +100,9 @@ impl Disk {
     /// The store for a change, after the deferred purge. openraft changes nothing more until a snapshot is installed: its
     /// commands run in order, and the response to the leader, which follows the purge, waits for the state machine.
     #[expect(clippy::result_large_err, reason = "the error is openraft's")]
-    async fn writable<N: NodeId>(&mut self) -> Result<&Store, StorageError<N>> {
+    async fn writable<C: RaftTypeConfig>(&mut self) -> Stored<C, &Store> {
         if let Some(purge) = &self.deferred {
-            self.store.persist_purge(purge.clone()).await.map_err(unwritten)?;
+            self.store.purge::<C::Entry>(purge.clone()).await.map_err(unwritten)?;
             self.deferred = None;
         }
         Ok(&self.store)
@@ -145,7 +153,7 @@ impl<C: RaftTypeConfig> RaftLogStorage<C> for Disk {
     }
 
     async fn save_vote(&mut self, vote: &Vote<C::NodeId>) -> Stored<C, ()> {
-        self.writable().await?.save(VOTE, vote).await.map_err(unwritten)
+        self.writable::<C>().await?.save(VOTE, vote).await.map_err(unwritten)
     }
 
     async fn read_vote(&mut self) -> Stored<C, Option<Vote<C::NodeId>>> {
@@ -155,7 +163,7 @@ impl<C: RaftTypeConfig> RaftLogStorage<C> for Disk {
     /// After a restart the member applies the log up to this entry, so that its reads do not go back in time,
     /// even without a quorum.
     async fn save_committed(&mut self, committed: Option<Id<C>>) -> Stored<C, ()> {
-        self.writable().await?.save(COMMITTED, &committed).await.map_err(unwritten)
+        self.writable::<C>().await?.save(COMMITTED, &committed).await.map_err(unwritten)
     }
 
     /// `Raft::new` fails with a state machine that is behind the purged log, because it cannot read the entries up to here.
@@ -169,30 +177,31 @@ impl<C: RaftTypeConfig> RaftLogStorage<C> for Disk {
         I::IntoIter: OptionalSend,
     {
         let entries = Entries::new(entries, |entry| entry.get_log_id().index).map_err(unwritten)?;
-        self.writable().await?.append(entries).await.map_err(unwritten)?;
+        self.writable::<C>().await?.append(entries).await.map_err(unwritten)?;
         callback.log_io_completed(Ok(()));
         Ok(())
     }
 
     async fn truncate(&mut self, first: Id<C>) -> Stored<C, ()> {
-        self.writable().await?.truncate(first.index).await.map_err(unwritten)
+        self.writable::<C>().await?.truncate::<C::Entry>(first.index).await.map_err(unwritten)
     }
 
     /// openraft 0.9 purges the log while it installs a snapshot. A crash must not leave the member with neither.
     async fn purge(&mut self, last: Id<C>) -> Stored<C, ()> {
-        let store = self.writable().await?;
+        let purge = Purge::new(last.index, &last).map_err(unwritten)?;
+        let store = self.writable::<C>().await?;
         if store.has_machine() {
             store.until_replaced(last.index).await.map_err(unwritten)?;
         } else if self.committed().map_err(unread)?.as_ref() < Some(&last) {
             // Only a snapshot from the leader reaches beyond the commit index.
-            self.deferred = Some(Purge::new(last.index, &last).map_err(unwritten)?);
+            self.deferred = Some(purge);
             return Ok(());
         }
-        self.store.purge(last.index, &last).await.map_err(unwritten)
+        self.store.purge::<C::Entry>(purge).await.map_err(unwritten)
     }
 }
 
-/// The replicated state. A snapshot is a clone of the state, encoded with postcard.
+/// The replicated state. A snapshot is a clone of the state, encoded in CBOR.
 pub trait State<C: RaftTypeConfig>:
     Clone + Default + DeserializeOwned + Serialize + Send + Sync + 'static
 {
@@ -210,7 +219,7 @@ impl<C: RaftTypeConfig, T: State<C>> Machine<C, T> {
     /// # Errors
     /// If the snapshot cannot be read.
     pub fn open(disk: Disk) -> Result<Self, DiskError> {
-        disk::Machine::open(disk.store, |id: &Id<C>| id.index).map(Self)
+        disk::Machine::open::<C::Entry>(disk.store, |id: &Id<C>| id.index).map(Self)
     }
 
     /// Reads this member's state, which may be stale: see

@@ -1,6 +1,5 @@
 //! The local raft, as client requests use it.
 
-use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use openraft::error::Fatal;
 use openraft::impls::OneshotResponder;
@@ -20,12 +19,15 @@ pub async fn stopped<C: RaftTypeConfig>(raft: &Raft<C>) -> Fatal<C::NodeId> {
     raft.metrics().borrow().running_state.clone().err().unwrap_or(Fatal::Panicked)
 }
 
+/// The index of a write and its response, or why there are none.
+type Proposed<C> = Result<(u64, <C as RaftTypeConfig>::R), Outcome>;
+
 /// The raft of this member.
 pub(crate) struct Local<C: RaftTypeConfig> {
     pub(crate) raft: Raft<C>,
     pub(crate) addresses: Addresses<C::NodeId, C::Node>,
     /// Calls `Raft::client_write`, which exists only for some responders.
-    write: fn(&Raft<C>, C::D) -> BoxFuture<'_, Outcome>,
+    write: fn(&Raft<C>, C::D) -> BoxFuture<'_, Proposed<C>>,
 }
 
 impl<C: RaftTypeConfig> Clone for Local<C> {
@@ -51,38 +53,37 @@ impl<C: RaftTypeConfig> Local<C> {
         Self {
             raft,
             addresses: Addresses::default(),
-            write: |_, _| Box::pin(async { Outcome::Unsupported(REASON.to_owned()) }),
+            write: |_, _| Box::pin(async { Err(Outcome::Unsupported(REASON.to_owned())) }),
         }
     }
 }
 
-fn client_write<C>(raft: &Raft<C>, write: C::D) -> BoxFuture<'_, Outcome>
+fn client_write<C>(raft: &Raft<C>, write: C::D) -> BoxFuture<'_, Proposed<C>>
 where
     C: RaftTypeConfig<Responder = OneshotResponder<C>>,
 {
     Box::pin(async move {
         // `ForwardToLeader` is also the error for an entry that was replaced here, and that others may still commit.
-        let written = raft.client_write(write).await;
-        written.map_or(Outcome::Unknown, |written| Outcome::written(written.log_id.index, &written.data))
+        let written = raft.client_write(write).await.map_err(|_| Outcome::Unknown)?;
+        Ok((written.log_id.index, written.data))
     })
 }
 
 impl<C: RaftTypeConfig<NodeId: Into<MemberId>>> Replica for Local<C> {
+    type Write = C::D;
+    type Response = C::R;
+
     fn leader(&self) -> Result<Option<MemberId>, ForwardError> {
         let metrics = self.raft.metrics();
         metrics.has_changed().map_err(|_| ForwardError::Stopped)?;
         Ok(metrics.borrow().current_leader.clone().map(Into::into))
     }
 
-    async fn write(&self, write: Bytes) -> Outcome {
+    async fn write(&self, write: C::D) -> Proposed<C> {
         if !self.raft.metrics().borrow().state.is_leader() {
-            return Outcome::NotLeader;
+            return Err(Outcome::NotLeader);
         }
-        let written = match Outcome::decode(&write) {
-            Ok(write) => (self.write)(&self.raft, write),
-            Err(outcome) => return outcome,
-        };
-        written.await
+        (self.write)(&self.raft, write).await
     }
 
     async fn read_index(&self) -> Outcome {

@@ -14,24 +14,31 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use both_versions::{PATIENCE, TIMEOUT, config, cut_power, empty_disk};
+use both_versions::{CLUSTER, PATIENCE, TIMEOUT, config, cut_power, empty_disk};
 use futures_util::future::join_all;
 use map::{Map, Set, Types};
 use openraft::error::{Fatal, RaftError};
 use openraft::network::RPCOption;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
-use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine};
+use openraft::storage::{RaftLogStorage, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::{
     BasicNode, CommittedLeaderId, EntryPayload, LogId, Raft, RaftNetwork as Rpcs, RaftNetworkFactory,
     SnapshotPolicy, Vote,
 };
 use power_cuts::{Cuts, Entry, Follower, SimulatedFile};
 use raftring::{Cores, CoresConfig, Fault, Injection, Side};
-use raftring_openraft_09::{Disk, ForwardError, Machine, Network, redb, stopped};
+use raftring_openraft_09::{
+    Disk, DiskError, ForwardError, Machine, Network, NodeAddress, State, redb, stopped,
+};
 use scripted::{SUCCESS, Scripted};
 
 /// Also the time limit of openraft for an append.
 const HEARTBEAT: Duration = Duration::from_millis(100);
+
+const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/fixtures");
+
+/// The file that 0.10.0 has written with this version of openraft.
+const OWN_FIXTURE: &str = "0.10.0-openraft-09.redb";
 
 struct Member {
     id: u64,
@@ -109,7 +116,9 @@ async fn long_appends_and_snapshots_reach_a_slow_disk_over_a_slow_network() {
     let mut slow = Vec::new();
     for id in [2, 3] {
         let file = SimulatedFile::default();
-        let member = Member::open(id, &cores, Disk::with_backend(file.clone()).expect("an empty disk")).await;
+        let member =
+            Member::open(id, &cores, Disk::with_backend(file.clone(), id, CLUSTER).expect("an empty disk"))
+                .await;
         file.slow_down(HEARTBEAT + HEARTBEAT / 2);
         let added = leader.raft.add_learner(id, BasicNode::new(&member.address), false).await;
         let added = added.expect("it is added").log_id;
@@ -187,7 +196,7 @@ async fn a_write_at_a_former_leader_ends_when_it_gets_a_snapshot() {
     let mut members = cluster(&cores).await;
     join_all(members.drain(1..).map(Member::stop)).await;
     let former = members.remove(0);
-    let mut machine = Machine::<Types, Map>::open(empty_disk()).expect("an empty map");
+    let mut machine = Machine::<Types, Map>::open(empty_disk(1)).expect("an empty map");
     let log_id = LogId::new(CommittedLeaderId::new(5, 2), 9);
     let voters = former.raft.metrics().borrow().membership_config.membership().clone();
     let entry = openraft::Entry { log_id, payload: EntryPayload::Membership(voters) };
@@ -207,6 +216,10 @@ async fn a_write_at_a_former_leader_ends_when_it_gets_a_snapshot() {
 fn convert(Entry { term, index, value }: &Entry) -> openraft::Entry<Types> {
     let payload = EntryPayload::Normal(Set { key: index.to_string(), value: value.clone() });
     openraft::Entry { log_id: LogId::new(CommittedLeaderId::new(*term, 1), *index), payload }
+}
+
+async fn read_vote(disk: &mut Disk) -> Option<Vote<u64>> {
+    RaftLogStorage::<Types>::read_vote(disk).await.expect("it can be read")
 }
 
 fn assert_stored(result: Result<AppendEntriesResponse<u64>, RaftError<u64>>) {

@@ -4,18 +4,21 @@ use std::io::{self, Write};
 use std::path::Path;
 
 use raftring::internals::private_files;
-use redb::{Builder, Database, ReadableDatabase, ReadableTableMetadata, StorageBackend, TableHandle};
+use redb::{
+    Builder, Database, ReadableDatabase, ReadableTable, ReadableTableMetadata, StorageBackend, TableHandle,
+};
 use tracing::subscriber::NoSubscriber;
 
-use super::{DiskError, LOG, failed};
+use super::migration::POSTCARD_LOG;
+use super::{DiskError, OWNER, STATE, failed};
 
 /// The size of redb's page cache.
 const CACHE_BYTES_MAX: usize = 64 << 20;
 
-/// Accepts a file in which nothing is stored yet, so that a creation can be repeated after a kill.
+/// Accepts a file that has nothing but its owner, so that a creation can be repeated after a kill.
 pub(super) fn create(path: &Path) -> Result<Database, DiskError> {
     let database = raftring_redb::open(&builder(), path).map_err(failed)?;
-    if has_rows(&database).map_err(failed)? {
+    if has_data(&database).map_err(failed)? {
         return Err(DiskError::Exists(path.to_owned()));
     }
     accept(database, path)
@@ -50,20 +53,22 @@ fn accept(database: Database, path: &Path) -> Result<Database, DiskError> {
     Ok(database)
 }
 
-fn has_rows(database: &Database) -> Result<bool, redb::Error> {
+fn has_data(database: &Database) -> Result<bool, redb::Error> {
     let transaction = database.begin_read()?;
     for table in transaction.list_tables()? {
-        if !transaction.open_untyped_table(table)?.is_empty()? {
+        let has_owner = table.name() == STATE.name() && transaction.open_table(STATE)?.get(OWNER)?.is_some();
+        if transaction.open_untyped_table(table)?.len()? > u64::from(has_owner) {
             return Ok(true);
         }
     }
     Ok(false)
 }
 
-/// A file has no table at all if its creation was killed before the first commit.
+/// A file has no table at all if its creation was killed before the first commit. Otherwise the file of any release has
+/// a table with the name of the first releases' log.
 fn is_foreign(database: &Database) -> Result<bool, redb::Error> {
     let tables = Vec::from_iter(database.begin_read()?.list_tables()?);
-    Ok(!tables.is_empty() && tables.iter().all(|table| table.name() != LOG.name()))
+    Ok(!tables.is_empty() && tables.iter().all(|table| table.name() != POSTCARD_LOG.name()))
 }
 
 /// Logs where openraft does, or to standard error if the application has no subscriber.
@@ -80,12 +85,15 @@ mod tests {
     use std::path::PathBuf;
     use std::{assert_matches, fs};
 
+    use raftring::{ClusterId, MemberId};
     use redb::TableDefinition;
     use tempfile::TempDir;
 
     use super::super::{Store, VOTE, commit};
     use super::*;
 
+    const MEMBER: MemberId = MemberId(2);
+    const CLUSTER: ClusterId = ClusterId(7);
     const STORED_VOTE: &str = "the vote of this member";
 
     fn new_path() -> (TempDir, PathBuf) {
@@ -95,7 +103,11 @@ mod tests {
     }
 
     async fn create_with_vote(path: &Path) {
-        Store::create(path).expect("a new file").save(VOTE, &STORED_VOTE).await.expect("the disk works");
+        Store::create(path, MEMBER, CLUSTER)
+            .expect("a new file")
+            .save(VOTE, &STORED_VOTE)
+            .await
+            .expect("the disk works");
     }
 
     #[test]
@@ -125,8 +137,8 @@ mod tests {
         drop(first);
         open(&path).expect("it is closed");
 
-        Store::create(&path).expect("it gets its tables");
-        Store::create(&path).expect("nothing is stored in them");
+        Store::create(&path, MEMBER, CLUSTER).expect("it gets its tables");
+        Store::create(&path, MEMBER, CLUSTER).expect("they have nothing but the owner");
     }
 
     #[tokio::test]
@@ -135,19 +147,23 @@ mod tests {
         create_with_vote(&path).await;
         assert_matches!(create(&path), Err(DiskError::Exists(_)));
         let vote: Option<String> =
-            Store::open(&path).and_then(|store| store.load(VOTE)).expect("it is whole");
+            Store::open(&path, MEMBER, CLUSTER).and_then(|store| store.load(VOTE)).expect("it is whole");
         assert_eq!(vote.as_deref(), Some(STORED_VOTE));
     }
 
     #[test]
     fn the_file_of_another_member_or_cluster_is_refused() {
         let (_dir, path) = new_path();
-        let claim = |cluster: u64, member: u64| Store::open(&path)?.claim(cluster.into(), member.into());
-        Store::create(&path).expect("a new file");
-        claim(7, 2).expect("it has no owner");
-        assert_matches!(claim(7, 3), Err(DiskError::OtherOwner { member, .. }) if member.0 == 2);
-        assert_matches!(claim(8, 2), Err(DiskError::OtherOwner { cluster, .. }) if cluster.0 == 7);
-        claim(7, 2).expect("it is the owner");
+        Store::create(&path, MEMBER, CLUSTER).expect("a new file");
+        for way in [Store::open, Store::create] {
+            for (member, cluster) in [(MemberId(3), CLUSTER), (MEMBER, ClusterId(8))] {
+                assert_matches!(
+                    way(&path, member, cluster),
+                    Err(DiskError::OtherOwner { cluster: CLUSTER, member: MEMBER })
+                );
+            }
+        }
+        Store::open(&path, MEMBER, CLUSTER).expect("it is the owner");
     }
 
     #[test]

@@ -3,32 +3,10 @@
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use serde::{Serialize, de::DeserializeOwned};
 
-use super::{DiskError, Replaced, SNAPSHOT, Store, blocking, commit, decode, encode, put};
-
-/// The applied state of a member, with one openraft version's types for a log id and a membership. Its
-/// encoding is the data of a snapshot.
-#[derive(Clone, Debug, Deserialize, Serialize)]
-pub struct Applied<L, M, T> {
-    /// The last applied entry.
-    pub last: Option<L>,
-    /// The last membership.
-    pub membership: M,
-    /// The state of the application.
-    pub state: T,
-}
-
-/// A durable snapshot.
-#[derive(Debug)]
-pub struct Snapshot<L, M> {
-    /// The last entry in the snapshot.
-    pub last: Option<L>,
-    /// The last membership in the snapshot.
-    pub membership: M,
-    /// An encoded [`Applied`].
-    pub data: Vec<u8>,
-}
+use super::snapshot::{Applied, Snapshot, is_postcard};
+use super::{DiskError, Replaced, SNAPSHOT, Store, blocking, commit, put};
 
 /// Clones share the state.
 pub struct Machine<L, M, T> {
@@ -59,10 +37,20 @@ where
     M: Clone + Default + Serialize + DeserializeOwned + Send + 'static,
     T: Clone + Default + Serialize + DeserializeOwned + Send + 'static,
 {
-    /// Loads the last snapshot. `index` returns the index of an entry's id.
-    pub fn open(store: Store, index: fn(&L) -> u64) -> Result<Self, DiskError> {
-        let empty = || Applied { last: None, membership: M::default(), state: T::default() };
-        let applied = store.load(SNAPSHOT)?.unwrap_or_else(empty);
+    /// Loads the last snapshot. `index` returns the index of an entry's id, and `E` is the type of the entries.
+    pub fn open<E: Serialize + DeserializeOwned>(
+        store: Store,
+        index: fn(&L) -> u64,
+    ) -> Result<Self, DiskError> {
+        Applied::<L, M, T>::register_downgrade();
+        let mut applied = Applied { last: None, membership: M::default(), state: T::default() };
+        if let Some(data) = store.bytes(SNAPSHOT)? {
+            applied = Applied::decode(&data)?;
+            if is_postcard(&data) {
+                drop(data);
+                store.migrate::<E>(Some(&applied.clone().encode()?))?;
+            }
+        }
         store.replaced.send_replace(replaced(applied.last.as_ref(), index));
         Ok(Self { applied: Arc::new(Mutex::new(applied)), store, index, snapshots: Arc::default() })
     }
@@ -83,19 +71,22 @@ where
         let this = self.clone();
         blocking(move || {
             let applied = this.lock()?.clone();
-            let data = encode(&applied)?;
-            this.save(applied.last.as_ref(), &data)?;
-            Ok(Snapshot { last: applied.last, membership: applied.membership, data })
+            let snapshot = Applied::<L, M, T>::snapshot(applied.encode()?)?;
+            this.save(snapshot.last.as_ref(), &snapshot.data)?;
+            Ok(snapshot)
         })
         .await
     }
 
     /// Persists another member's snapshot, and replaces the state with it.
-    pub async fn install_snapshot(&self, data: Vec<u8>) -> Result<(), DiskError> {
+    pub async fn install_snapshot(&self, mut data: Vec<u8>) -> Result<(), DiskError> {
         let _alone = self.snapshots.lock().await;
         let this = self.clone();
         let installed = blocking(move || {
-            let applied: Applied<L, M, T> = decode(&data)?;
+            let applied: Applied<L, M, T> = Applied::decode(&data)?;
+            if is_postcard(&data) {
+                data = applied.clone().encode()?;
+            }
             this.save(applied.last.as_ref(), &data)?;
             *this.lock()? = applied;
             Ok(())
@@ -112,12 +103,7 @@ where
     /// Reads the last snapshot.
     pub async fn snapshot(&self) -> Result<Option<Snapshot<L, M>>, DiskError> {
         let store = self.store.clone();
-        blocking(move || {
-            let Some(data) = store.bytes(SNAPSHOT)? else { return Ok(None) };
-            let (last, membership) = decode(&data)?;
-            Ok(Some(Snapshot { last, membership, data }))
-        })
-        .await
+        blocking(move || Ok(store.bytes(SNAPSHOT)?.map(Applied::<L, M, T>::snapshot).transpose()?)).await
     }
 }
 

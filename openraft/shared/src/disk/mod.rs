@@ -1,25 +1,35 @@
 //! The file of a member: its log, its vote and its last snapshot, in a database of the crate `redb`. All versions of openraft
-//! write the same bytes.
+//! write the same bytes. Entries and snapshots are in CBOR, and votes and log ids in postcard.
 
 mod file;
 mod machine;
+mod migration;
+mod snapshot;
 
 use std::io::ErrorKind::{InvalidData, UnexpectedEof};
+use std::marker::PhantomData;
 use std::ops::{RangeBounds, RangeInclusive};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 use std::{fmt, io};
 
-pub use machine::{Applied, Machine, Snapshot};
+pub use machine::Machine;
 use raftring::{ClusterId, MemberId};
 pub use redb;
-use redb::{Database, ReadableDatabase, ReadableTable, StorageBackend, TableDefinition, WriteTransaction};
+use redb::{
+    Database, ReadOnlyTable, ReadableDatabase, ReadableTable, StorageBackend, TableDefinition,
+    WriteTransaction,
+};
 use serde::{Serialize, de::DeserializeOwned};
+pub use snapshot::{Applied, Snapshot};
 use tokio::sync::watch;
 
+use crate::encoding::{EncodingError, Format, fixed};
+
 /// The entries by their index.
-const LOG: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("log");
+const ENTRIES: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("entries");
 
 /// All other values, by key.
 const STATE: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("state");
@@ -52,9 +62,9 @@ pub enum DiskError {
     /// The file is damaged, or was written by another program.
     #[error("the file is not a valid log ({0}): check the path, or replace the member by one with a new id")]
     Invalid(String),
-    /// postcard cannot encode or decode a value.
+    /// A value cannot be stored so that it can be read again, or the program's types cannot read a stored value.
     #[error(
-        "a value cannot be encoded or decoded ({0}): keep the types of the file, and use types that postcard can read"
+        "a value cannot be encoded or decoded ({0}): use types that can read all that the members have written"
     )]
     Encoding(String),
     /// An entry or a snapshot exceeds 3 GiB. Holds its size in bytes.
@@ -91,6 +101,12 @@ impl fmt::Debug for DiskError {
     }
 }
 
+impl From<EncodingError> for DiskError {
+    fn from(error: EncodingError) -> Self {
+        Self::Encoding(error.to_string())
+    }
+}
+
 impl From<DiskError> for io::Error {
     fn from(error: DiskError) -> Self {
         let kind = if let DiskError::Io(cause) = &error { cause.kind() } else { io::ErrorKind::Other };
@@ -113,13 +129,22 @@ fn failed(error: impl Into<redb::Error>) -> DiskError {
     }
 }
 
-fn encode(value: &impl Serialize) -> Result<Vec<u8>, DiskError> {
-    postcard::to_vec(value).map_err(|error| DiskError::Encoding(format!("{error:?}")))
+/// Encodes a vote or an id.
+fn encode_fixed(value: &impl Serialize) -> Result<Vec<u8>, DiskError> {
+    let mut bytes = Vec::new();
+    fixed::push(&mut bytes, value)?;
+    Ok(bytes)
 }
 
-/// Reads the value at the beginning of these bytes.
-fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DiskError> {
-    postcard::from_bytes(bytes).map_err(|error| DiskError::Encoding(format!("{error:?}")))
+/// Appends a value in CBOR, and reads it back. A stored value that its own type cannot read would prevent each restart.
+fn encode_readable<T: Serialize + DeserializeOwned>(
+    bytes: &mut Vec<u8>,
+    value: T,
+) -> Result<(), EncodingError> {
+    let start = bytes.len();
+    Format::Cbor.push(bytes, &value)?;
+    drop(value);
+    Format::Cbor.decode::<T>(&bytes[start..]).map(drop)
 }
 
 /// Runs blocking work outside the async runtime's threads.
@@ -140,18 +165,20 @@ enum Replaced {
     Failed,
 }
 
-/// Encoded entries with their indexes.
+/// Encoded entries of the type `E`, with their indexes.
 #[derive(Debug)]
-pub struct Entries(Vec<(u64, Vec<u8>)>);
+pub struct Entries<E>(Vec<(u64, Vec<u8>)>, PhantomData<E>);
 
-impl Entries {
+impl<E: Serialize + DeserializeOwned> Entries<E> {
     /// Encodes entries.
-    pub fn new<E: Serialize>(
-        entries: impl IntoIterator<Item = E>,
-        index: impl Fn(&E) -> u64,
-    ) -> Result<Self, DiskError> {
-        let encoded = entries.into_iter().map(|entry| Ok((index(&entry), encode(&entry)?)));
-        encoded.collect::<Result<_, _>>().map(Self)
+    pub fn new(entries: impl IntoIterator<Item = E>, index: impl Fn(&E) -> u64) -> Result<Self, DiskError> {
+        let mut encoded = Vec::new();
+        for entry in entries {
+            let (index, mut bytes) = (index(&entry), Vec::new());
+            encode_readable(&mut bytes, entry)?;
+            encoded.push((index, bytes));
+        }
+        Ok(Self(encoded, PhantomData))
     }
 }
 
@@ -165,7 +192,7 @@ pub struct Purge {
 impl Purge {
     /// The purge up to the entry with this index and id.
     pub fn new(last: u64, id: &impl Serialize) -> Result<Self, DiskError> {
-        Ok(Self { last, id: encode(id)? })
+        Ok(Self { last, id: encode_fixed(id)? })
     }
 
     /// The index of the last purged entry.
@@ -176,14 +203,18 @@ impl Purge {
 
     /// The id of the last purged entry.
     pub fn id<L: DeserializeOwned>(&self) -> Result<L, DiskError> {
-        decode(&self.id)
+        Ok(fixed::decode(&self.id)?)
     }
 }
 
 /// An open file. Each change is atomic, and is durable when its method returns.
+///
+/// The methods of the log take the type `E` of its entries, because the first call may have to migrate them.
 #[derive(Clone)]
 pub struct Store {
     database: Arc<Database>,
+    /// The entries are in CBOR.
+    is_migrated: Arc<AtomicBool>,
     replaced: watch::Sender<Replaced>,
 }
 
@@ -195,44 +226,37 @@ impl fmt::Debug for Store {
 
 impl Store {
     /// Creates the file of a new member.
-    pub fn create(path: &Path) -> Result<Self, DiskError> {
-        Self::new(file::create(path)?)
+    pub fn create(path: &Path, member: MemberId, cluster: ClusterId) -> Result<Self, DiskError> {
+        Self::new(file::create(path)?, member, cluster)
     }
 
     /// Opens an existing file.
-    pub fn open(path: &Path) -> Result<Self, DiskError> {
-        Self::new(file::open(path)?)
-    }
-
-    /// Stores the owner if the file has none, and refuses any other owner.
-    pub fn claim(&self, cluster: ClusterId, member: MemberId) -> Result<(), DiskError> {
-        let own = (cluster.0, member.0);
-        match self.load(OWNER)? {
-            Some(owner) if owner == own => Ok(()),
-            Some((cluster, member)) => {
-                Err(DiskError::OtherOwner { cluster: ClusterId(cluster), member: MemberId(member) })
-            }
-            None => {
-                let bytes = encode(&own)?;
-                commit(&self.database, |change| {
-                    Ok(change.open_table(STATE)?.insert(OWNER, &*bytes).map(drop)?)
-                })
-            }
-        }
+    pub fn open(path: &Path, member: MemberId, cluster: ClusterId) -> Result<Self, DiskError> {
+        Self::new(file::open(path)?, member, cluster)
     }
 
     /// Uses a storage backend instead of a file.
-    pub fn with_backend(backend: impl StorageBackend) -> Result<Self, DiskError> {
-        Self::new(file::with_backend(backend)?)
+    pub fn with_backend(
+        backend: impl StorageBackend,
+        member: MemberId,
+        cluster: ClusterId,
+    ) -> Result<Self, DiskError> {
+        Self::new(file::with_backend(backend)?, member, cluster)
     }
 
-    fn new(database: Database) -> Result<Self, DiskError> {
-        commit(&database, |change| {
-            change.open_table(LOG)?;
-            change.open_table(STATE)?;
-            Ok(())
-        })?;
-        Ok(Self { database: Arc::new(database), replaced: watch::Sender::new(Replaced::Unknown) })
+    fn new(database: Database, member: MemberId, cluster: ClusterId) -> Result<Self, DiskError> {
+        let change = database.begin_write().map_err(failed)?;
+        let is_migrated = !migration::is_due(&change).map_err(failed)?;
+        if is_migrated {
+            migration::create_log(&change).map_err(failed)?;
+        }
+        bind(&change, member, cluster)?;
+        change.commit().map_err(failed)?;
+        Ok(Self {
+            database: Arc::new(database),
+            is_migrated: Arc::new(is_migrated.into()),
+            replaced: watch::Sender::new(Replaced::Unknown),
+        })
     }
 
     async fn write(
@@ -243,15 +267,15 @@ impl Store {
         blocking(move || commit(&database, change)).await
     }
 
-    /// Persists a value under its key.
+    /// Persists a vote or an id under its key.
     pub async fn save(&self, name: &'static str, value: &(impl Serialize + Sync)) -> Result<(), DiskError> {
-        let value = encode(value)?;
+        let value = encode_fixed(value)?;
         self.write(move |change| put(change, name, &value)).await
     }
 
-    /// Reads the value with this key.
+    /// Reads the vote or the id with this key.
     pub fn load<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>, DiskError> {
-        self.bytes(name)?.map(|bytes| decode(&bytes)).transpose()
+        Ok(self.bytes(name)?.map(|bytes| fixed::decode(&bytes)).transpose()?)
     }
 
     fn bytes(&self, name: &str) -> Result<Option<Vec<u8>>, DiskError> {
@@ -259,41 +283,60 @@ impl Store {
         Ok(table.get(name).map_err(failed)?.map(|value| value.value().to_vec()))
     }
 
+    fn read_log<E: Serialize + DeserializeOwned>(
+        &self,
+    ) -> Result<ReadOnlyTable<u64, &'static [u8]>, DiskError> {
+        self.migrate::<E>(None)?;
+        self.database.begin_read().map_err(failed)?.open_table(ENTRIES).map_err(failed)
+    }
+
+    async fn write_log<E: Serialize + DeserializeOwned>(
+        &self,
+        change: impl FnOnce(&WriteTransaction) -> Result<(), redb::Error> + Send + 'static,
+    ) -> Result<(), DiskError> {
+        self.migrate::<E>(None)?;
+        self.write(change).await
+    }
+
     /// Reads the entries with these indexes, as far as the log has them.
-    pub fn entries<E: DeserializeOwned>(&self, range: impl RangeBounds<u64>) -> Result<Vec<E>, DiskError> {
-        let table = self.database.begin_read().map_err(failed)?.open_table(LOG).map_err(failed)?;
+    pub fn entries<E: Serialize + DeserializeOwned>(
+        &self,
+        range: impl RangeBounds<u64>,
+    ) -> Result<Vec<E>, DiskError> {
+        let table = self.read_log::<E>()?;
         let rows = table.range((range.start_bound(), range.end_bound())).map_err(failed)?;
-        rows.map(|row| decode(row.map_err(failed)?.1.value())).collect()
+        rows.map(|row| Ok(Format::Cbor.decode(row.map_err(failed)?.1.value())?)).collect()
     }
 
     /// Reads the last entry.
-    pub fn last_entry<E: DeserializeOwned>(&self) -> Result<Option<E>, DiskError> {
-        let table = self.database.begin_read().map_err(failed)?.open_table(LOG).map_err(failed)?;
-        table.last().map_err(failed)?.map(|(_, entry)| decode(entry.value())).transpose()
+    pub fn last_entry<E: Serialize + DeserializeOwned>(&self) -> Result<Option<E>, DiskError> {
+        let table = self.read_log::<E>()?;
+        Ok(table.last().map_err(failed)?.map(|(_, entry)| Format::Cbor.decode(entry.value())).transpose()?)
     }
 
     /// Appends entries.
-    pub async fn append(&self, Entries(entries): Entries) -> Result<(), DiskError> {
-        self.write(move |change| {
-            let mut log = change.open_table(LOG)?;
+    pub async fn append<E: Serialize + DeserializeOwned>(
+        &self,
+        Entries(entries, _): Entries<E>,
+    ) -> Result<(), DiskError> {
+        self.write_log::<E>(move |change| {
+            let mut log = change.open_table(ENTRIES)?;
             Ok(entries.iter().try_for_each(|(index, entry)| log.insert(index, &**entry).map(drop))?)
         })
         .await
     }
 
     /// Removes the entries from this index on.
-    pub async fn truncate(&self, first: u64) -> Result<(), DiskError> {
-        self.write(move |change| remove(change, first..=u64::MAX)).await
-    }
-
-    /// Removes the entries up to and including the entry with this index and id.
-    pub async fn purge(&self, last: u64, id: &(impl Serialize + Sync)) -> Result<(), DiskError> {
-        self.persist_purge(Purge::new(last, id)?).await
+    pub async fn truncate<E: Serialize + DeserializeOwned>(&self, first: u64) -> Result<(), DiskError> {
+        self.write_log::<E>(move |change| remove(change, first..=u64::MAX)).await
     }
 
     /// Removes the entries of a purge.
-    pub async fn persist_purge(&self, Purge { last, id }: Purge) -> Result<(), DiskError> {
-        self.write(move |change| {
+    pub async fn purge<E: Serialize + DeserializeOwned>(
+        &self,
+        Purge { last, id }: Purge,
+    ) -> Result<(), DiskError> {
+        self.write_log::<E>(move |change| {
             put(change, PURGED, &id)?;
             remove(change, 0..=last)
         })
@@ -318,6 +361,20 @@ impl Store {
     }
 }
 
+/// Stores the owner if the file has none, and refuses any other owner.
+fn bind(change: &WriteTransaction, member: MemberId, cluster: ClusterId) -> Result<(), DiskError> {
+    let mut state = change.open_table(STATE).map_err(failed)?;
+    let own = (cluster.0, member.0);
+    let stored = state.get(OWNER).map_err(failed)?.map(|owner| fixed::decode(owner.value()));
+    match stored.transpose()? {
+        Some(owner) if owner == own => Ok(()),
+        Some((cluster, member)) => {
+            Err(DiskError::OtherOwner { cluster: ClusterId(cluster), member: MemberId(member) })
+        }
+        None => state.insert(OWNER, &*encode_fixed(&own)?).map(drop).map_err(failed),
+    }
+}
+
 fn commit(
     database: &Database,
     change: impl FnOnce(&WriteTransaction) -> Result<(), redb::Error>,
@@ -332,5 +389,5 @@ fn put(change: &WriteTransaction, name: &str, value: &[u8]) -> Result<(), redb::
 }
 
 fn remove(change: &WriteTransaction, indexes: RangeInclusive<u64>) -> Result<(), redb::Error> {
-    Ok(change.open_table(LOG)?.retain_in(indexes, |_, _| false)?)
+    Ok(change.open_table(ENTRIES)?.retain_in(indexes, |_, _| false)?)
 }

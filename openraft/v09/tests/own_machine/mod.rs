@@ -7,13 +7,13 @@ use openraft::{StorageError, Vote};
 use raftring::{Cores, CoresConfig};
 use raftring_openraft_09::{Disk, Machine, Network};
 
-use crate::both_versions::{config, empty_disk};
+use crate::both_versions::{CLUSTER, config, empty_disk};
 use crate::map::{Map, Types};
 use crate::power_cuts::{Entry, Follower, SimulatedFile, Survivors, entry};
 use crate::{Member, apply};
 
 fn open(file: &SimulatedFile) -> Disk {
-    Disk::with_backend(file.clone()).expect("it can be opened")
+    Disk::with_backend(file.clone(), 2, CLUSTER).expect("it can be opened")
 }
 
 /// The file after a power cut now.
@@ -44,7 +44,7 @@ async fn the_log_is_purged_only_after_the_snapshot_is_installed() {
     let disk = open(&log);
     let follower = start(&network, disk.clone(), open(&state)).await.expect("it starts");
     follower.append(1, None, &entries[..3], None).await;
-    let mut leader = Machine::<Types, Map>::open(empty_disk()).expect("an empty map");
+    let mut leader = Machine::<Types, Map>::open(empty_disk(2)).expect("an empty map");
     apply(&mut leader, &entries[..6]).await;
     let snapshot = leader.build_snapshot().await.expect("a snapshot");
     state.fail_next_flush();
@@ -76,11 +76,11 @@ async fn a_state_that_is_behind_the_purged_log_is_refused() {
     let network = Network::start(config(2).0, &cores).expect("valid settings");
     let entries: Vec<Entry> = (0..7).map(|index| entry(1, index)).collect();
     let log = SimulatedFile::default();
-    let follower = start(&network, open(&log), empty_disk()).await.expect("it starts");
+    let follower = start(&network, open(&log), empty_disk(2)).await.expect("it starts");
     follower.install(1, &entries[..6]).await;
     follower.append(1, Some(&entries[5]), &entries[6..], None).await;
 
-    let refused = start(&network, cut(&log), empty_disk()).await.err();
+    let refused = start(&network, cut(&log), empty_disk(2)).await.err();
     assert!(matches!(refused, Some(Fatal::StorageError(_))), "{refused:?}");
     follower.stop().await;
 }
@@ -89,7 +89,7 @@ struct SeparateFiles;
 
 impl StoreBuilder<Types, Disk, Machine<Types, Map>> for SeparateFiles {
     async fn build(&self) -> Result<((), Disk, Machine<Types, Map>), StorageError<u64>> {
-        Ok(((), empty_disk(), Machine::open(empty_disk()).expect("an empty map")))
+        Ok(((), empty_disk(2), Machine::open(empty_disk(2)).expect("an empty map")))
     }
 }
 
