@@ -1,4 +1,4 @@
-# Programs that follow the manual of the latest release must compile with today's crates.
+# Programs that follow the manual of the latest release must compile with today's crates, after the changelog's steps.
 
 # list_api <directory>: writes a listing of the public items of each published library.
 list_api() {
@@ -59,11 +59,28 @@ add_programs() {
     } >"$package/Cargo.toml"
 }
 
+# upgrade_disks <member, cluster> <files...>: the step for openraft's `Disk`. `create` and `open` take the IDs, and `claim` goes.
+upgrade_disks() {
+    sed -i -E -e '/\.claim\(/d' \
+        -e 's/\[command, file\] if command == "create"/[command, cluster, id, file] if command == "create"/' \
+        -e 's/Disk::create\(file\)/Disk::create(file, id.parse::<u64>()?, raftring::ClusterId::from_name(cluster))/' \
+        -e 's/Disk::(create|open)\((&?file)\)/Disk::\1(\2, '"$1"')/' "${@:2}"
+}
+
+# Applies the changelog's steps to the programs of the release, which are in the current directory.
+upgrade_programs() {
+    upgrade_disks 'id, cluster' openraft/examples/{server/mod,three_members}.rs openraft/v09/examples/member_09.rs &&
+        upgrade_disks 'u64::from(id), raftring::ClusterId::from_name(\&cluster)' openraft/examples/three_processes.rs &&
+        upgrade_disks 'id, ClusterId::from_name(\&cluster_name())' openraft/examples/changeover/main.rs &&
+        upgrade_disks 'id, ClusterId::from_name(cluster)' openraft/v09/examples/own_storage.rs
+}
+
 # make_users <directory>: the programs of the release keep their own libraries, and get today's raftring.
 make_users() {
     local page
     rm -rf "$1"
     mkdir -p "$1/manual" && git archive "$latest_release" | tar -x -C "$1" || return
+    (cd "$1" && upgrade_programs) || return
     for page in "$1"/{README.md,docs/*.md,docs/transport/*.md,member/docs/*.md}; do
         extract_programs "$page" "$1/manual"
     done
@@ -78,7 +95,7 @@ raft = { workspace = true, features = ["protobuf-codec"] }
 raftring = { workspace = true, features = ["prometheus", "raft-rs-any-codec", "tls-ring", "tokio", "tracing", "zstd"] }
 raftring-member = { workspace = true, features = ["serde", "tracing"] }
 raftring-openraft = { path = "$PWD/openraft", features = ["disk"] }
-rusqlite = { version = "0.38", default-features = false }
+rusqlite = { version = "0.44", default-features = false }
 serde = { workspace = true, features = ["derive", "std"] }
 serde_json.workspace = true
 slog.workspace = true
@@ -95,15 +112,13 @@ serde = { workspace = true, features = ["derive", "std"] }
 serde_json.workspace = true
 tokio = { workspace = true, features = ["macros", "net", "rt-multi-thread", "time"] }
 MANIFEST
-    # A program with a database of redb 2.6 keeps the raftring-redb of its release, which needs no other raftring crate.
-    sed -i -e '/^version.workspace/c version = "0.0.0"' "$1/redb/Cargo.toml"
-    sed -i -e '/^\[dev-dependencies\]/,/^$/d' "$1"/{redb,member/service,member/examples/redis}/Cargo.toml
+    sed -i -e '/^\[dev-dependencies\]/,/^$/d' "$1"/{member/service,member/examples/redis}/Cargo.toml
     {
         printf '[workspace]\nresolver = "3"\nmembers = ["users/*", "member/service", "member/examples/redis"]\n\n'
         git show "$latest_release:Cargo.toml" | sed -n -e '/^\[package\]/q' -e '/^\[workspace.package\]/,$p' | sed \
             -e "/^raftring = /c raftring = { path = \"$PWD\" }" \
             -e "/^raftring-member = /c raftring-member = { path = \"$PWD/member\" }" \
-            -e '/^raftring-redb = /c raftring-redb = { path = "redb" }'
+            -e "/^raftring-redb = /c raftring-redb = { path = \"$PWD/redb\" }"
         printf '[profile.dev]\ndebug = false\n'
     } >"$1/Cargo.toml"
     cp Cargo.lock "$1/"

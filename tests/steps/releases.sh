@@ -1,7 +1,7 @@
 # Rolling upgrades: programs built from the latest release run beside today's.
 
-# The commit of 0.9.0.
-latest_release=e6379cb5
+# The commit of 0.10.0.
+latest_release=21310f7e
 
 # unpack_release <commit>: puts its sources into $target/released/<commit>.
 unpack_release() {
@@ -46,8 +46,8 @@ MANIFEST
 
 # Unpacks the release, adds the test programs to its workspace, and gives it today's lock file and profiles.
 #
-# cargo keeps each locked version that the manifests of the release allow. So the release has its own major versions of redb and
-# postcard, whose formats the upgrades must cross.
+# cargo keeps each locked version that the manifests of the release allow. So the release keeps its own major versions of libraries,
+# whose formats the upgrades must cross.
 prepare_release() {
     local source=$target/released/$latest_release
     unpack_release "$latest_release" || return

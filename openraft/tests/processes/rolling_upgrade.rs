@@ -1,6 +1,7 @@
-//! Real builds of raftring 0.9.0, which has redb 2.6 and postcard 1, beside today's: `tests/run.sh upgrades`.
+//! Real builds of raftring 0.10.0, which sends and stores postcard, beside today's: `tests/run.sh upgrades`.
 
 use raftring_testkit::release::program;
+use raftring_testkit::wait_until;
 
 use crate::cluster::{Cluster, Load, Version};
 use crate::upgrade::{compact, start};
@@ -27,13 +28,13 @@ fn upgrade(name: &'static str, new: Version) {
         let leader = cluster.leader();
         let (first, second) = (leader % 3 + 1, (leader + 1) % 3 + 1);
 
-        // The first member gets a snapshot from 0.9.0.
+        // The first member gets a snapshot from 0.10.0.
         cluster.kill(first);
         let end = compact(cluster, load);
         start(cluster, load, first, new);
         assert!(cluster.client.status(first, "snapshot") >= Some(end));
 
-        // The second has its snapshot and its log only in the file of 0.9.0.
+        // The second has its snapshot and its log only in the file of 0.10.0.
         cluster.kill(second);
         start(cluster, load, second, new);
 
@@ -44,6 +45,13 @@ fn upgrade(name: &'static str, new: Version) {
         assert!(cluster.client.status(leader, "snapshot") >= Some(end));
         cluster.kill(leader);
         start(cluster, load, leader, new);
+
+        // 0.10.0 refuses a migrated file, and leaves it whole.
+        cluster.kill(first);
+        cluster.start(first, old);
+        assert!(!cluster.members.wait(first).success());
+        wait_until("the log names the cause", || cluster.members.log(first).contains("is not a valid log"));
+        start(cluster, load, first, new);
     });
     println!("{} writes, longest pause {:?}", writes.keys.len(), writes.longest_pause);
 }

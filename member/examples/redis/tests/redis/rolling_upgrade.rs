@@ -1,4 +1,4 @@
-//! A real build of 0.9.0, which has postcard 1, beside today's: `tests/run.sh upgrades`.
+//! A real build of the latest release beside today's: `tests/run.sh upgrades`.
 
 use raftring_testkit::release::{Build, program};
 use raftring_testkit::{wait_for, wait_until};
