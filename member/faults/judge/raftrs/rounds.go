@@ -26,6 +26,9 @@ func (c *cluster) changeDuringAbsence(r round) {
 	for _, change := range r.changes {
 		c.change(change)
 	}
+	// Until a later write, a crash may make all members forget that the last change is committed. The larger side of
+	// the next partition would then need a majority of the former voters.
+	c.awaitService(c.present())
 	c.resting = r.isQuiet
 	heal()
 	for _, m := range without(c.absent, c.voters) {

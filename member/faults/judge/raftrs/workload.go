@@ -15,11 +15,14 @@ import (
 	"judge/history"
 )
 
-var pace = flag.Duration("pace", 600*time.Millisecond, "the average pause between two calls at each member")
+var pace = flag.Duration("pace", 500*time.Millisecond, "the average pause, on a fast machine, between two calls at each member")
 
 const (
 	// The calls in flight at one member. A call does not wait for the one before.
 	callsMax = 8
+	// The clients also pause for a multiple of the last latency, so that they do not overload a slow machine.
+	backoffFactor = 4
+	backoffMax    = 3 * time.Second
 	// The last calls begin within this time before a fault.
 	headStartMax = 30 * time.Millisecond
 
@@ -33,6 +36,8 @@ type workload struct {
 	history []*history.Operation
 	// The last value that was given to a write.
 	lastValue int
+	// That of the last operation that has succeeded.
+	latency time.Duration
 	// The clients of startClients make no calls.
 	resting bool
 }
@@ -44,6 +49,7 @@ func (c *cluster) startClients() {
 	c.Spawn(func() {
 		for ; ; c.Sleep(*pace/2 + rand.N(*pace)) {
 			c.callAll()
+			c.Sleep(min(backoffFactor*c.latency, backoffMax))
 		}
 	})
 }
@@ -113,11 +119,15 @@ func (m *member) perform(op *history.Operation, method, body string) bool {
 	default:
 		m.expectUnavailable(r)
 	}
+	if op.Outcome != history.OK {
+		return false
+	}
+	c.latency = op.Returned - op.Called
 	// The next member at its host may get a request that was on its way.
-	if op.Outcome == history.OK && hasLostDisk && !m.isGone {
+	if hasLostDisk && !m.isGone {
 		c.Fail("%v has served without its data: %v", m, op)
 	}
-	return op.Outcome == history.OK
+	return true
 }
 
 // readAllKeys ends the history with a read of each key that may have been written. In a run that has failed, each member
