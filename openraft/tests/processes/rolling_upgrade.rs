@@ -18,6 +18,13 @@ fn a_rolling_upgrade_with_openraft_0_9_loses_no_write() {
     upgrade("examples/member_09", Version::V09);
 }
 
+/// The clients of the load move on after an error, so they would not notice a member that cannot forward to the other release.
+fn write_at_each_member(cluster: &Cluster) {
+    for id in cluster.members.running() {
+        wait_until("each member accepts a write", || cluster.client.ask(id, "PUT /map/mixed", "").is_some());
+    }
+}
+
 fn upgrade(name: &'static str, new: Version) {
     if program(name).is_none() {
         return;
@@ -33,6 +40,7 @@ fn upgrade(name: &'static str, new: Version) {
         let end = compact(cluster, load);
         start(cluster, load, first, new);
         assert!(cluster.client.status(first, "snapshot") >= Some(end));
+        write_at_each_member(cluster);
 
         // The second has its snapshot and its log only in the file of 0.10.0.
         cluster.kill(second);
@@ -43,6 +51,7 @@ fn upgrade(name: &'static str, new: Version) {
         let end = compact(cluster, load);
         start(cluster, load, leader, old);
         assert!(cluster.client.status(leader, "snapshot") >= Some(end));
+        write_at_each_member(cluster);
         cluster.kill(leader);
         start(cluster, load, leader, new);
 
