@@ -40,7 +40,7 @@ step_simulators() {
 
 step_processes() {
     build_long_tests
-    run build_release doctests faults examples long_tests variants
+    run build_release doctests faults examples long_tests variants raft_rs_server raft_rs_faults
 }
 
 long_steps() {
@@ -51,7 +51,8 @@ long_steps() {
 }
 
 release_steps() {
-    run unpublished raft_rs_server benchmarks fuzz_targets musl go aeron zeromq other_features
+    run unpublished benchmarks fuzz_targets musl go aeron zeromq other_features
+    run raft_rs_large_state raft_rs_upgrade raft_rs_copy
     run packages dependents latest_openraft
     run models simulations exhaustive heavy_tests etcd deployment supervisors redis_clients
 }

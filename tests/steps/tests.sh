@@ -154,15 +154,6 @@ step_examples() {
     done
 }
 
-# This package needs raft-rs's other codec, so it has its own build. `--all` adds the joins with a large state.
-step_raft_rs_server() {
-    local package=(--manifest-path examples/raft_rs_on_tokio/Cargo.toml --locked --target-dir "$target")
-    has_protoc || return 0
-    step "format of the raft-rs server" cargo fmt "${package[@]:0:2}" --check
-    step "the raft-rs server" cargo test "${package[@]}"
-    [ "$all" = 0 ] || step "the raft-rs server with a large state" cargo test "${package[@]}" --release -- --ignored --test-threads 1
-}
-
 step_benchmarks() {
     local perf=$target/debug/raftring-perf load=$target/debug/raftring-member-load
     build_unpublished || return
