@@ -307,7 +307,7 @@ impl Engine {
 
     fn report_lags(&self) {
         let last = self.node.raft.raft_log.last_index();
-        let lags = self.followers().map(|(id, progress)| (id, last - progress.matched));
+        let lags = self.followers().map(|(id, progress)| (id, last.saturating_sub(progress.matched)));
         self.peers.transport().metrics().member.report_lags(lags);
     }
 }
