@@ -58,16 +58,21 @@ pub(crate) fn plan_fetches(
     let log = state.log();
     let only_on_disk = log.entries.first()..log.entries.first_in_memory();
     let mut plan = FetchPlan::default();
-    for (id, progress) in followers(state).filter(|(_, progress)| only_on_disk.contains(&progress.next_idx)) {
+    let is_old = |progress: &raft::Progress| {
+        only_on_disk.contains(&progress.next_idx) || only_on_disk.contains(&first_needed(progress))
+    };
+    for (id, progress) in followers(state).filter(|(_, progress)| is_old(progress)) {
         let health = state.contacts.health(id);
         let takes_entries = !health.is_behind || health.is_disk_full && is_shard_full;
         let has_room = takes_entries && (progress.ins.count() < IN_FLIGHT_MAX || has_ticked);
         let has_next = log.has_fetched(id, progress.next_idx);
-        // Sent entries are kept if it would take long to read them again after a rejection.
+        // Sent entries are kept if it would take long to read them again after a rejection, also when no further one must be read.
         if has_next || size.chunks(state) > 1 && log.has_fetched(id, first_needed(progress)) {
             plan.in_use.push(id);
         }
-        if !has_next && has_room && progress.state != ProgressState::Snapshot && state.contacts.responds(id) {
+        let lacks_next = !has_next && only_on_disk.contains(&progress.next_idx);
+        if lacks_next && has_room && progress.state != ProgressState::Snapshot && state.contacts.responds(id)
+        {
             plan.needed.push(Fetch { follower: id, index: progress.next_idx });
         }
     }
