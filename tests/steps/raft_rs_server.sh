@@ -28,7 +28,8 @@ step_raft_rs_upgrade() {
 # follow_raft_rs_readme <directory>: runs the commands of the README there, beside a clone. The last one prints the value.
 follow_raft_rs_readme() {
     local commands
-    commands=$(sed -n '/^```sh$/,/^```$/p' "$raft_rs_server/README.md" | sed -e '/^```/d' -e "s|<repository>|file://$1/raftring|")
+    # shellcheck disable=SC2016 # The backticks are those of Markdown.
+    commands=$(sed -n '/^```sh/,/^```/p' "$raft_rs_server/README.md" | sed -e '/^```/d' -e "s|<repository>|file://$1/raftring|")
     git clone --quiet . "$1/raftring" && cd "$1" || return
     env --unset CARGO_TARGET_DIR bash -ec "trap 'kill \$(jobs -p)' EXIT; $commands" | grep -x blue
 }

@@ -35,8 +35,9 @@ impl Server for MapServer {
 async fn run(flags: Flags) -> Outcome {
     let id = flags.urls.iter().position(|url| *url == flags.url).ok_or("its URL is not listed")? as u64 + 1;
     fs::create_dir_all(&flags.folder)?;
-    let disk = Disk::create(format!("{}/map.redb", flags.folder))?;
-    let mut config = Config::new(id, 0x1000);
+    let cluster = 0x1000;
+    let disk = Disk::create(format!("{}/map.redb", flags.folder), id, cluster)?;
+    let mut config = Config::new(id, cluster);
     config.listen = Listen::url(&flags.url)?;
     let cores = Cores::start(&CoresConfig::unpinned(1))?;
     let network = Network::start(config, &cores)?;
