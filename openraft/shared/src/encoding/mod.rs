@@ -31,6 +31,9 @@ pub enum EncodingError {
     /// Decoding would drop this field.
     #[error("the type has no field `{0}`: run a program that has the field")]
     UnknownField(Box<str>),
+    /// Decoding would fail, or take another variant for this one.
+    #[error("the type has no variant `{0}`: run a program that has the variant")]
+    UnknownVariant(Box<str>),
     /// Bytes follow the value.
     #[error("bytes are left after the value: it was written with other types")]
     Leftover,

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::EncodingError::{Invalid, Leftover, NotPostcard, TooDeep, UnknownField};
+use super::EncodingError::{Invalid, Leftover, NotPostcard, TooDeep, UnknownField, UnknownVariant};
 use super::Format::{Cbor, Postcard};
 use super::*;
 
@@ -137,7 +137,7 @@ fn variants_are_found_by_their_names() {
     }
     assert_matches!(read_as(&Before::Get(1)), Ok(After::Get(1)));
     assert_matches!(read_as(&After::Delete(1)), Ok(Before::Delete(1)));
-    assert_matches!(read_as::<Before>(&After::Scan(1)), Err(Invalid(reason)) if reason.contains("Scan"));
+    assert_matches!(read_as::<Before>(&After::Scan(1)), Err(UnknownVariant(name)) if &*name == "Scan");
 }
 
 types! {
@@ -183,6 +183,18 @@ fn a_renamed_field_needs_an_alias() {
         read_as(&Internal::Struct { content: lock }),
         Ok(Internal::Struct { content: Aliased { holder: 1 } })
     );
+}
+
+#[test]
+fn an_unknown_variant_is_not_taken_for_the_other_one_but_an_alias_is_known() {
+    types! {
+        enum New { Blue }
+        enum Old { Red, #[serde(other)] Other }
+        enum Renamed { #[serde(alias = "Blue")] Azure }
+    }
+    assert_matches!(read_as::<Old>(&New::Blue), Err(UnknownVariant(name)) if &*name == "Blue");
+    assert_matches!(read_as(&Old::Other), Ok(Old::Other));
+    assert_matches!(read_as(&New::Blue), Ok(Renamed::Azure));
 }
 
 #[test]

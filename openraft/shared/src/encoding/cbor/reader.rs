@@ -251,16 +251,28 @@ impl<'de> Deserializer<'de> for &mut Reader<'de> {
     fn deserialize_enum<V: Visitor<'de>>(
         self,
         _: &'static str,
-        _: &'static [&'static str],
+        variants: &'static [&'static str],
         visitor: V,
     ) -> Read<V::Value> {
         if self.decoder.datatype()? == Type::String {
+            self.check_variant(variants)?;
             return visitor.visit_enum(BorrowedStrDeserializer::new(self.decoder.str()?));
         }
         if self.decoder.map()? != Some(1) {
             return Err(EncodingError::invalid("expected a map with one variant"));
         }
+        self.check_variant(variants)?;
         self.nested(|reader| visitor.visit_enum(reader))
+    }
+}
+
+impl Reader<'_> {
+    /// With `#[serde(other)]` the type would accept any name, and this member would store another write than its peers.
+    fn check_variant(&self, variants: &[&str]) -> Read<()> {
+        let name = self.decoder.clone().str()?;
+        // A hand-written `Deserialize` may list no variants.
+        let is_known = variants.is_empty() || variants.contains(&name);
+        is_known.ok_or_else(|| EncodingError::UnknownVariant(super::shortened(name)))
     }
 }
 
