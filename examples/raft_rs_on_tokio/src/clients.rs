@@ -78,6 +78,9 @@ async fn remove(calls: Calls, Path(id): Path<u64>) -> Response<()> {
         Removal::Done => Ok(()),
         Removal::Unknown => Err((StatusCode::NOT_FOUND, format!("the cluster has no member {id}\n"))),
         Removal::LastVoter => Err((StatusCode::CONFLICT, format!("member {id} is the last voter\n"))),
+        Removal::NoMajority => Err(unavailable(format!(
+            "without member {id}, too few voters are reachable: remove those that are down first"
+        ))),
     }
 }
 

@@ -13,7 +13,7 @@ use raft::prelude::{ConfChange, ConfChangeType, Message, RawNode};
 use raft::{ProgressState, StateRole, Storage};
 use raftring::errors::UnreachableReason;
 use raftring::peer_requests::Responder;
-use raftring::raft_rs::{self, Mail, Proposals};
+use raftring::raft_rs::{self, Failover, Mail, Proposals};
 use raftring::raftpb::{self, MessageType};
 use raftring::snapshots::ReceivedFile;
 use raftring::{Input, MemberId, Peers, TokioInputs};
@@ -22,6 +22,7 @@ use tokio::task::block_in_place;
 use tokio::time::MissedTickBehavior;
 
 use crate::clients::{self, Call};
+use crate::join;
 use crate::members::{Member, Removal};
 use crate::snapshot::Transfer;
 use crate::store::Store;
@@ -53,6 +54,7 @@ pub(crate) struct Engine {
     pub(crate) outgoing: PathBuf,
     /// The file of the snapshot in `mail`.
     pub(crate) incoming: Option<ReceivedFile>,
+    failover: Failover,
     heard_at: BTreeMap<u64, Instant>,
     /// The peers that have removed this member, or take another process for it.
     refused_by: BTreeSet<u64>,
@@ -81,6 +83,7 @@ impl Engine {
             transfers: BTreeMap::new(),
             outgoing: outgoing.to_owned(),
             incoming: None,
+            failover: Failover::default(),
             heard_at: BTreeMap::new(),
             refused_by: BTreeSet::new(),
         })
@@ -129,6 +132,11 @@ impl Engine {
         raft_rs::receive(self, &mut mail)?;
         while self.node.has_ready() {
             raft_rs::round(self)?;
+            // This member has closed its links to a removed leader, so that leader's request to take over may be lost.
+            let leader = self.node.raft.leader_id;
+            if self.node.store().members().removed.contains(&leader) {
+                self.failover.forget_leader(&mut self.node, leader);
+            }
         }
         Ok(())
     }
@@ -138,6 +146,10 @@ impl Engine {
     /// The log alone is not enough: until a voter knows of the removal, the others may need this member's vote.
     fn is_removed(&self) -> bool {
         let members = self.node.store().members();
+        if members.is_empty() {
+            // Before its first snapshot, this member has nothing that the others need.
+            return !self.refused_by.is_empty();
+        }
         let refusing = || members.present.iter().filter(|(id, _)| self.refused_by.contains(id));
         let is_confirmed =
             members.removed.contains(&self.node.raft.id) && refusing().any(|(_, it)| !it.is_learner);
@@ -193,6 +205,9 @@ impl Engine {
             Call::Propose(operation, client) => {
                 _ = self.clients.propose(&mut self.node, postcard::to_vec(&operation)?, client);
             }
+            Call::Remove(id, client) if self.is_needed_for_a_majority(id) => {
+                _ = client.send(Removal::NoMajority)
+            }
             Call::Remove(id, client) => self.removals.push((id, client)),
             Call::Status(client) => {
                 let (raft, store) = (&self.node.raft, self.node.store());
@@ -213,10 +228,10 @@ impl Engine {
 
     /// A new member asks until the cluster knows its ID. Dropping the responder declines the question.
     fn answer(&mut self, question: &[u8], responder: Responder) -> Result<()> {
-        let (id, member): (u64, Member) = postcard::from_bytes_exact(question)?;
-        let members = self.node.store().members();
-        if members.has_known(id) {
-            responder.respond(postcard::to_vec(members)?);
+        let ((id, member), wanted) = join::decode::<(u64, Member)>(question)?;
+        let (members, cluster) = (self.node.store().members(), self.node.store().cluster());
+        if members.has_known(id) || wanted.is_some_and(|wanted| wanted.name != cluster.name) {
+            responder.respond(postcard::to_vec(&(members, cluster))?);
         } else {
             // This call checks the ID and the URL, before they are in the log.
             self.peers.add_peer(id, [&member.url])?;
@@ -235,6 +250,18 @@ impl Engine {
         }
     }
 
+    /// True if this voter's removal would leave a cluster that cannot commit, and so cannot remove its dead members either.
+    fn is_needed_for_a_majority(&self, removed: u64) -> bool {
+        let members = self.node.store().members();
+        let voters = members.conf_state().voters;
+        let is_reachable =
+            |id: &&u64| **id == self.node.raft.id || self.peers.transport().active_since(**id).is_some();
+        let reachable = voters.iter().filter(|id| **id != removed).filter(is_reachable).count();
+        members.outcome_of_removal(removed).is_none()
+            && voters.contains(&removed)
+            && 2 * reachable < voters.len()
+    }
+
     fn answer_removals(&mut self) {
         for (id, client) in mem::take(&mut self.removals) {
             match self.node.store().members().outcome_of_removal(id) {
@@ -246,6 +273,7 @@ impl Engine {
     }
 
     fn tick(&mut self) -> Result<()> {
+        self.failover.before_tick(&mut self.node);
         raft_rs::tick(self)?;
         self.clients.expire();
         self.check_transfers();

@@ -3,6 +3,7 @@
 
 mod clients;
 mod engine;
+mod join;
 mod members;
 mod round;
 mod snapshot;
@@ -18,13 +19,14 @@ use clap::Parser;
 use raftring::events::{Level, LogObserver};
 use raftring::settings::Tls;
 use raftring::snapshots::SnapshotFolder;
-use raftring::{ClusterId, Config, TokioInputs};
+use raftring::{ClusterId, Config, Peers, TokioInputs};
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
 
+use crate::clients::Call;
 use crate::engine::Engine;
-use crate::members::Member;
+use crate::members::{Member, Members};
 use crate::store::Store;
 
 /// At an exit, the responses that are under way get so much time.
@@ -59,8 +61,8 @@ struct Flags {
     secret: Option<PathBuf>,
 }
 
-fn config(flags: &Flags) -> Result<Config> {
-    let mut config = Config::new(flags.id, ClusterId::from_name(&flags.cluster));
+async fn start_transport(flags: &Flags, store: &Store) -> Result<(Peers, TokioInputs<Call>)> {
+    let mut config = Config::new(flags.id, ClusterId(store.cluster().id));
     config.listen_urls = vec![flags.url.clone()];
     config.peer_urls = vec![flags.url.clone()];
     config.tls = flags.secret.as_ref().map(Tls::from_secret_file);
@@ -68,7 +70,7 @@ fn config(flags: &Flags) -> Result<Config> {
     config.file_folder =
         Some(SnapshotFolder::open(flags.directory.join("incoming"))?.with_reserve(1 << 30, 0));
     config.observer = Arc::new(LogObserver::spawn(Level::Info, |line| eprintln!("{line}"))?);
-    Ok(config)
+    TokioInputs::start(config).await.context("check --url and --secret")
 }
 
 /// Only `--create` and `--join` create a database, so a member whose volume is missing does not start.
@@ -102,26 +104,31 @@ async fn main() -> Result<()> {
     let mut termination = Box::pin(termination()?);
     // The database is locked first, so that a second process touches no file of a running one.
     let mut store = open_store(&flags)?;
-    // This start also checks the URL, before a new cluster stores it.
-    let (peers, inputs) = TokioInputs::start(config(&flags)?).await?;
     let own = Member { url: flags.url.clone(), directory: store.directory_id(), is_learner: true };
+    if store.members().is_empty() {
+        // A cluster must not store a URL at which this member cannot listen.
+        start_transport(&flags, &store).await?.0.stop().await;
+    }
     if flags.create {
-        ensure!(
-            store.members().is_empty(),
-            "{} has a cluster: start without --create",
-            flags.directory.display()
-        );
+        let directory = flags.directory.display();
+        ensure!(store.members().is_empty(), "{directory} has a cluster: start without --create");
         return store.create_cluster(own);
     }
+    store.members().check_own(flags.id, &own)?;
 
     let listener = TcpListener::bind(flags.clients.context("--clients")?).await.context("--clients")?;
+    let mut members_of_seed = Members::default();
     if let Some(seed) = flags.join.as_ref().filter(|_| store.members().is_empty()) {
         let tls = flags.secret.as_ref().map(Tls::from_secret_file);
-        tokio::select! {
-            joined = members::join(&peers, seed, own, tls) => joined?,
+        let (members, cluster) = tokio::select! {
+            joined = join::join(seed, flags.id, &own, store.cluster(), tls) => joined?,
             () = &mut termination => return Ok(()),
-        }
+        };
+        members_of_seed = members;
+        store.set_cluster(cluster);
     }
+    let (peers, inputs) = start_transport(&flags, &store).await?;
+    members_of_seed.tell(&peers)?;
 
     let (is_running, has_stopped) = oneshot::channel::<()>();
     let server = axum::serve(listener, clients::router(peers.clone(), inputs.sender()));

@@ -1,20 +1,12 @@
-//! Who is in the cluster, and how a new member gets in.
+//! Who is in the cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use raft::prelude::{ConfChange, ConfChangeType, ConfState};
 use raftring::Peers;
-use raftring::endpoints::GetOptions;
-use raftring::errors::{AskError, PeerError};
-use raftring::settings::Tls;
+use raftring::errors::PeerError;
 use serde::{Deserialize, Serialize};
-
-const RETRY_INTERVAL: Duration = Duration::from_millis(200);
-
-/// A new member gives up after a minute.
-const QUESTIONS_MAX: usize = 300;
 
 #[derive(Clone, Deserialize, Serialize)]
 pub(crate) struct Member {
@@ -37,6 +29,8 @@ pub(crate) enum Removal {
     Done,
     Unknown,
     LastVoter,
+    /// Too few of the other voters are reachable.
+    NoMajority,
 }
 
 impl Members {
@@ -51,6 +45,20 @@ impl Members {
     pub(crate) fn conf_state(&self) -> ConfState {
         let (learners, voters) = self.present.keys().partition(|id| self.present[id].is_learner);
         ConfState { voters, learners, ..ConfState::default() }
+    }
+
+    /// Fails if the cluster knows this ID with another directory or URL.
+    pub(crate) fn check_own(&self, id: u64, own: &Member) -> Result<()> {
+        let Some(Member { url, directory, .. }) = self.present.get(&id) else { return Ok(()) };
+        ensure!(
+            *directory == own.directory,
+            "the ID {id} was used with another directory: join with a new ID"
+        );
+        ensure!(
+            *url == own.url,
+            "the others dial member {id} at {url}: give that as --url, or join with a new ID"
+        );
+        Ok(())
     }
 
     /// Returns `None` if this member can be removed.
@@ -97,26 +105,4 @@ impl Members {
         }
         Ok(())
     }
-}
-
-/// Asks the seed until this member is a learner. The seed declines each question until that is committed.
-pub(crate) async fn join(peers: &Peers, seed: &str, own: Member, tls: Option<Tls>) -> Result<()> {
-    let id = u64::from(peers.id());
-    let question = postcard::to_vec(&(id, &own))?;
-    let mut options = GetOptions::default();
-    options.tls = tls;
-    for _ in 0..QUESTIONS_MAX {
-        let answer = match raftring::ask(seed, question.clone(), &options).await {
-            Err(AskError::Declined | AskError::Busy) => {
-                tokio::time::sleep(RETRY_INTERVAL).await;
-                continue;
-            }
-            answer => answer.with_context(|| format!("cannot join {seed}"))?,
-        };
-        let members: Members = postcard::from_bytes_exact(&answer)?;
-        let is_own = members.present.get(&id).is_some_and(|member| member.directory == own.directory);
-        ensure!(is_own, "the ID {id} was used with another directory: join with a new ID");
-        return members.tell(peers);
-    }
-    anyhow::bail!("{seed} has not added this member: check that its cluster has a leader")
 }

@@ -2,6 +2,7 @@
 
 use std::fs::{self, DirBuilder, Permissions};
 use std::hash::{BuildHasher, RandomState};
+use std::mem;
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::Path;
 
@@ -15,6 +16,7 @@ use redb::{
 };
 use serde::{Deserialize, Serialize};
 
+use crate::join::Cluster;
 use crate::members::{Member, Members};
 
 const LOG: TableDefinition<u64, &[u8]> = TableDefinition::new("log");
@@ -22,8 +24,8 @@ const MAP: TableDefinition<&str, &[u8]> = TableDefinition::new("map");
 const META: TableDefinition<(), &[u8]> = TableDefinition::new("meta");
 /// Without a row, only the applied entries are known to be committed.
 const COMMIT: TableDefinition<(), u64> = TableDefinition::new("commit");
-/// The name of the cluster. It is stored with the first entry or snapshot, so a start with a wrong name leaves no trace.
-const CLUSTER: TableDefinition<(), &str> = TableDefinition::new("cluster");
+/// It is stored with the first entry or snapshot, so a start with a wrong name leaves no trace.
+const CLUSTER: TableDefinition<(), &[u8]> = TableDefinition::new("cluster");
 
 const CACHE_BYTES: usize = 64 << 20;
 
@@ -51,20 +53,21 @@ pub(crate) struct Store {
     database: Database,
     meta: Meta,
     commit: u64,
-    /// The name of the cluster, until it is stored.
-    unstored_cluster: Option<String>,
+    cluster: Cluster,
+    is_cluster_stored: bool,
 }
 
 impl Store {
     /// Returns `None` if there is no database, and it may not be created.
-    pub(crate) fn open(directory: &Path, cluster: &str, id: u64, may_create: bool) -> Result<Option<Self>> {
+    pub(crate) fn open(directory: &Path, name: &str, id: u64, may_create: bool) -> Result<Option<Self>> {
         let path = directory.join("map.redb");
         let database = open_database(directory, &path, may_create);
         let Some(database) = database.with_context(|| format!("cannot open {}", path.display()))? else {
             return Ok(None);
         };
         let meta = Meta { id, directory: RandomState::new().hash_one(id), ..Meta::default() };
-        let mut store = Self { database, meta, commit: 0, unstored_cluster: None };
+        let cluster = Cluster::without_stored_id(name);
+        let mut store = Self { database, meta, commit: 0, cluster, is_cluster_stored: false };
         let (commit, stored_cluster) = store.write(Durability::Immediate, |transaction, meta| {
             transaction.open_table(LOG)?;
             transaction.open_table(MAP)?;
@@ -72,16 +75,16 @@ impl Store {
                 *meta = postcard::from_bytes_exact(saved.value())?;
             }
             let commit = transaction.open_table(COMMIT)?.get(())?.map_or(0, |row| row.value());
-            Ok((commit, transaction.open_table(CLUSTER)?.get(())?.map(|row| row.value().to_owned())))
+            Ok((commit, transaction.open_table(CLUSTER)?.get(())?.map(|row| row.value().to_vec())))
         })?;
         let directory = directory.display();
         ensure!(store.meta.id == id, "{directory} belongs to member {}, not to member {id}", store.meta.id);
-        match stored_cluster {
-            Some(own) => {
-                ensure!(own == cluster, "{directory} belongs to the cluster {own:?}, not to {cluster:?}")
-            }
-            None => store.unstored_cluster = Some(cluster.to_owned()),
+        if let Some(stored) = stored_cluster {
+            store.cluster = postcard::from_bytes_exact(&stored)?;
+            store.is_cluster_stored = true;
         }
+        let own = &store.cluster.name;
+        ensure!(own == name, "{directory} belongs to the cluster {own:?}, not to {name:?}");
         store.commit = commit;
         Ok(Some(store))
     }
@@ -104,6 +107,21 @@ impl Store {
         self.meta.directory
     }
 
+    pub(crate) const fn cluster(&self) -> &Cluster {
+        &self.cluster
+    }
+
+    /// For a member without a snapshot, which has just joined.
+    pub(crate) fn set_cluster(&mut self, cluster: Cluster) {
+        self.cluster = cluster;
+    }
+
+    /// Returns the row of the cluster if the next write must store it.
+    fn take_unstored_cluster(&mut self) -> Result<Option<Vec<u8>>> {
+        let was_stored = mem::replace(&mut self.is_cluster_stored, true);
+        Ok((!was_stored).then(|| postcard::to_vec(&self.cluster)).transpose()?)
+    }
+
     pub(crate) const fn members(&self) -> &Members {
         &self.meta.members
     }
@@ -118,6 +136,7 @@ impl Store {
 
     /// The first member begins with a compacted log, so each later one gets the membership by a snapshot.
     pub(crate) fn create_cluster(&mut self, own: Member) -> Result<()> {
+        self.cluster = Cluster::new(&self.cluster.name);
         let mut members = Members::default();
         members.present.insert(self.meta.id, Member { is_learner: false, ..own });
         self.install(&SnapshotMetadata { index: 1, term: 1, conf_state: None }, members, |_| Ok(()))
@@ -133,7 +152,7 @@ impl Store {
     /// Appends entries in the place of any others from their index on, and syncs them with the hard state.
     pub(crate) fn save(&mut self, entries: &[Entry]) -> Result<()> {
         let commit = self.commit;
-        let cluster = self.unstored_cluster.take_if(|_| !entries.is_empty());
+        let cluster = if entries.is_empty() { None } else { self.take_unstored_cluster()? };
         self.write(Durability::Immediate, |transaction, meta| {
             store_cluster(transaction, cluster)?;
             transaction.open_table(COMMIT)?.insert((), commit)?;
@@ -180,7 +199,7 @@ impl Store {
         members: Members,
         fill: impl FnOnce(&mut Map<'_>) -> Result<()>,
     ) -> Result<()> {
-        let cluster = self.unstored_cluster.take();
+        let cluster = self.take_unstored_cluster()?;
         self.write(Durability::Immediate, |transaction, meta| {
             store_cluster(transaction, cluster)?;
             transaction.open_table(LOG)?.retain(|_, _| false)?;
@@ -230,9 +249,9 @@ fn open_database(directory: &Path, path: &Path, may_create: bool) -> Result<Opti
     Ok(database)
 }
 
-fn store_cluster(transaction: &WriteTransaction, name: Option<String>) -> Result<()> {
-    if let Some(name) = name {
-        transaction.open_table(CLUSTER)?.insert((), &*name)?;
+fn store_cluster(transaction: &WriteTransaction, row: Option<Vec<u8>>) -> Result<()> {
+    if let Some(row) = row {
+        transaction.open_table(CLUSTER)?.insert((), &row[..])?;
     }
     Ok(())
 }

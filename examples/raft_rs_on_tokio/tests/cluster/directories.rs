@@ -3,7 +3,7 @@
 use std::fs;
 use std::process::Command;
 
-use raftring_testkit::{Need, assert_private, skip};
+use raftring_testkit::{Need, assert_private, skip, wait_until};
 
 use crate::cluster::{Cluster, NAME, SERVER};
 
@@ -63,4 +63,33 @@ fn a_kill_at_any_write_of_the_creation_does_no_harm() {
             assert_eq!(cluster.client(1).status("voters"), "[1]", "{call} {nth}");
         }
     }
+}
+
+#[test]
+fn a_member_refuses_another_url_and_a_seed_adds_no_member_of_another_cluster() {
+    let mut cluster = Cluster::with_voters(2);
+    let mut stranger = cluster.command(SERVER, "other", 3);
+    stranger.args(["--join", &cluster.0.url(1)]);
+    cluster.assert_refused(stranger, 3, r#"is in the cluster "test""#);
+    cluster.client(1).until_done("PUT /keys/colour", b"blue");
+    assert_eq!(cluster.client(1).status("learners"), "[]");
+
+    cluster.0.stop(2);
+    let mut moved = Command::new(SERVER);
+    moved.args(["--cluster", NAME, "--id", "2", "--url", &cluster.0.url(9), "--directory"]);
+    moved.arg(cluster.0.directory(2));
+    cluster.assert_refused(moved, 2, &format!("dial member 2 at {}", cluster.0.url(2)));
+}
+
+#[test]
+fn a_cluster_that_is_created_again_does_not_merge_with_the_first_one() {
+    let mut cluster = Cluster::with_voters(3);
+    cluster.client(1).until_done("PUT /keys/colour", b"blue");
+    cluster.0.lose_disk(1);
+    assert!(cluster.create().status.success());
+    cluster.start(1);
+    wait_until("member 2 has met the other cluster", || cluster.count_lines(2, "cluster ID mismatch") > 0);
+    cluster.client(1).until_done("PUT /keys/colour", b"green");
+    assert_eq!(cluster.client(2).until_done("GET /keys/colour", b""), "blue");
+    assert_eq!(cluster.client(1).status("voters"), "[1]");
 }

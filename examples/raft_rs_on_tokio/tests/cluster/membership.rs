@@ -1,6 +1,6 @@
 //! Members that join, stop and are removed.
 
-use std::thread;
+use std::{fs, thread};
 
 use raftring_testkit::{DASHBOARD, wait_until};
 
@@ -127,4 +127,29 @@ fn a_leader_transfers_its_leadership_at_sigterm() {
         cluster.start(leader);
         has_moved
     });
+}
+
+#[test]
+fn a_removal_that_would_leave_no_majority_is_refused() {
+    let mut cluster = Cluster::with_voters(3);
+    cluster.0.kill(3);
+    wait_until("member 1 has noticed it", || cluster.count_lines(1, "peer 3 is inactive") > 0);
+    wait_until("the removal is refused", || {
+        let (status, text) = cluster.client(1).request("DELETE /members/2", b"").expect("it runs");
+        assert_eq!(status, 503);
+        text.contains("too few voters are reachable")
+    });
+    assert_eq!(cluster.client(1).outcome("DELETE /members/3"), 200);
+    assert_eq!(cluster.client(1).outcome("DELETE /members/2"), 200);
+}
+
+#[test]
+fn a_member_that_is_removed_before_its_first_snapshot_exits() {
+    let mut cluster = Cluster::with_voters(1);
+    // Without this directory the leader cannot build a snapshot.
+    fs::remove_dir(cluster.0.directory(1).join("outgoing")).expect("it is empty");
+    cluster.start(2);
+    assert_eq!(cluster.client(2).status("voters"), "[]");
+    assert_eq!(cluster.client(1).outcome("DELETE /members/2"), 200);
+    assert_eq!(cluster.0.wait(2).code(), Some(0));
 }
