@@ -67,7 +67,7 @@ step_models() {
 
 # These steps have passed in these commits with the seeds of CI, so CI runs each only if its code differs from that.
 models_passed_in=9fc30c26
-member_simulator_passed_in=bb029ebb
+member_simulator_passed_in=3f6b36f1
 
 # is_due <commit> <paths...>
 is_due() {
