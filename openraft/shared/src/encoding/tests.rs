@@ -292,5 +292,8 @@ fn damaged_bytes_give_a_value_or_a_short_error() {
     }
     let endless = b"\x9b\xff\xff\xff\xff\xff\xff\xff\xff\xf6";
     assert_matches!(Cbor.decode::<Vec<()>>(endless), Err(Invalid(_)));
-    assert_matches!(read_as::<List>(&"ü".repeat(100_000)), Err(Invalid(reason)) if reason.len() <= TEXT_BYTES_MAX);
+    let long = "ü".repeat(100_000);
+    assert_matches!(read_as::<List>(&long), Err(UnknownVariant(name)) if name.len() <= TEXT_BYTES_MAX);
+    let tagged = json!({ "kind": long });
+    assert_matches!(read_as::<Internal<u8>>(&tagged), Err(Invalid(reason)) if reason.len() <= TEXT_BYTES_MAX);
 }
